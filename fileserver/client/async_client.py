@@ -120,11 +120,12 @@ class AsyncClient(Operations):
         exclude: str | Iterable[str] = (),
         dry_run: bool = False,
         force: bool = False,
+        allow_loss: bool = False,
     ) -> Summary:
         """Upload a file or directory as `Client.put` does. Cancelling this leaves no file half written."""
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
-        job = methods.Job(self._current_options(), delete, exclude, dry_run, force)
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, allow_loss=allow_loss)
         return await methods.await_in_thread(job.put, local, path)
 
     async def revert_all(
@@ -156,12 +157,15 @@ class AsyncClient(Operations):
         all_links: bool = False,
         at: When | None = None,
         skip_unknown: bool = False,
+        allow_loss: bool = False,
     ) -> Summary:
         """Download a file or folder as `Client.get` does. Cancelling this leaves no file half written."""
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
         check_get_target(path, local)
-        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
+        job = methods.Job(
+            self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown, allow_loss=allow_loss
+        )
         return await methods.await_in_thread(job.get, path, local, at)
 
     def transaction(self, *, lock: AsyncHeldLock | None = None) -> AsyncTransaction:

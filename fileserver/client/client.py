@@ -312,7 +312,8 @@ class Client:
     def rename(self, name: AnyName, target: AnyName) -> int:
         """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError.
 
-        A file called ``target`` is replaced. Here and in `copy`, a target such as ``"done/"`` raises ValueError.
+        A file called ``target`` is replaced. Here and in `copy`, a target such as ``"done/"`` raises ValueError,
+        and separating a SQLite database from its journal raises SplitDatabaseError. A transaction can take both.
         """
         return run(self._core.rename(name, target))
 
@@ -408,17 +409,24 @@ class Client:
         return run(self._core.log(prefix, since=since, until=until))
 
     def keep(
-        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None, lock: bool = False
+        self,
+        prefix: AnyName,
+        *,
+        days: float | timedelta | None = None,
+        versions: int | None = None,
+        lock: bool = False,
+        allow_loss: bool = False,
     ) -> None:
         """Make or replace the rule that keeps earlier versions of the files with a prefix. Only its admins may.
 
         A version stays until it was replaced ``days`` ago, or until its file has ``versions`` newer kept ones. Without
-        limits it stays for ever.
+        limits it stays for ever. Limits that would remove versions at once raise DataLossError, unless you pass
+        ``allow_loss``.
 
         With ``lock``, not even an admin can remove a version before its ``days`` are over. From then on the rule can
         only be lengthened, until the operator calls `unlock`.
         """
-        run(self._core.keep(prefix, days=days, versions=versions, lock=lock))
+        run(self._core.keep(prefix, days=days, versions=versions, lock=lock, allow_loss=allow_loss))
 
     def preview_keep(
         self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
@@ -615,6 +623,7 @@ class Client:
         exclude: str | Iterable[str] = (),
         dry_run: bool = False,
         force: bool = False,
+        allow_loss: bool = False,
     ) -> Summary:
         """Upload a local file, or a directory's contents into a folder, as ``bin/fs put`` does.
 
@@ -625,14 +634,17 @@ class Client:
             exclude: patterns of ``.gitignore``. What matches is neither transferred nor deleted.
             dry_run: whether only to find out what would be done.
             force: whether to transfer unchanged files too.
+            allow_loss: whether ``delete`` may empty the target if the source has no files.
 
         Raises:
+            DataLossError: the source has no files, and ``delete`` would empty the target.
+            SplitDatabaseError: a SQLite database would be separated from its journal.
             IncompleteError: some files have failed, and the others are done.
             ClientError: the cluster has failed. Calling this again does the rest.
         """
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
-        job = methods.Job(self._current_options(), delete, exclude, dry_run, force)
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, allow_loss=allow_loss)
         return methods.run_in_thread(job.put, local, path)
 
     def get(
@@ -647,6 +659,7 @@ class Client:
         all_links: bool = False,
         at: When | None = None,
         skip_unknown: bool = False,
+        allow_loss: bool = False,
     ) -> Summary:
         """Download a file, or a folder's contents into a directory, as ``bin/fs get`` does. See `put`.
 
@@ -656,7 +669,9 @@ class Client:
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
         check_get_target(path, local)
-        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
+        job = methods.Job(
+            self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown, allow_loss=allow_loss
+        )
         return methods.run_in_thread(job.get, path, local, at)
 
     def transaction(self, *, lock: locking.HeldLock | None = None) -> Transaction:

@@ -21,6 +21,8 @@ from typing import NamedTuple
 
 import attrs
 
+from fileserver.model.sqlite_files import has_magic_number
+
 NAMES = ("a/b", "a/c d", "a/d/e", "a/db", "a/db-wal", "a", "ab", "z/b")
 """The paths that all steps share, within the example's folder. ``a`` is both a file and a folder."""
 SUBFOLDERS = ("a/", "z/", "a/d/")
@@ -95,6 +97,13 @@ def have_clash(names: Iterable[str], near: str = "") -> bool:
     names = {*names, near}
     relevant = [name + "/" for name in names if name.startswith(near) or near.startswith(name + "/")]
     return any(other.startswith(folder) for folder in relevant for other in names)
+
+
+def may_split_database(*trees: Tree) -> bool:
+    """Return whether there are a SQLite database and a journal that isn't empty, which a transfer mustn't separate."""
+    files = [(name, file.content) for tree in trees for name, file in tree.files.items() if file.content]
+    has_journal = any(name.endswith(("-wal", "-journal")) for name, _ in files)
+    return has_journal and any(has_magic_number(content) for _, content in files)
 
 
 @attrs.frozen

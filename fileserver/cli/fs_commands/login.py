@@ -18,7 +18,7 @@ import click
 from click.core import ParameterSource
 
 from fileserver.cli.common import AddressList, PathOption, fail, warn
-from fileserver.cli.fs_commands.confirmation import can_ask
+from fileserver.cli.fs_commands.confirmation import confirm
 from fileserver.cli.fs_commands.connection import OPERATOR_NAME, ask_for_token
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
@@ -120,8 +120,7 @@ def _confirm_replacement(new: Login) -> None:
         f"warning: this replaces your login to another cluster, at {old.servers[0]}, so later commands go to "
         f"{new.servers[0]}; to keep both, give each its own XDG_CONFIG_HOME"
     )
-    if can_ask() and not click.confirm("Replace it?", err=True):
-        fail("nothing was stored")
+    confirm("Replace it?")
 
 
 def _confirmed_authority(servers: Sequence[Address], expected: str | None, seconds: float) -> str | None:

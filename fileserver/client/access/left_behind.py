@@ -54,6 +54,8 @@ class Setting(NamedTuple):
     prefix: Name
     text: str
     """A phrase that names it, such as "the quota for logs/"."""
+    is_protection: bool = False
+    """Whether versions under the new name are protected less."""
 
 
 class LeftBehind(NamedTuple):
@@ -99,7 +101,7 @@ def _rules(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
             next_lock = settings.locked_rule(new)
             if next_lock is None or next_lock.age_us < rule.age_us:
                 text = f"the locked retention rule for {_shown(rule.prefix)} ({_limits(rule)})"
-                yield Setting("rule", rule.prefix, text)
+                yield Setting("rule", rule.prefix, text, is_protection=True)
         elif rule is settings.keeping_rule(old):
             next_rule = settings.keeping_rule(new)
             if next_rule is None or (next_rule.age_us, next_rule.versions) != (rule.age_us, rule.versions):
@@ -125,7 +127,14 @@ def _object_lock(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
     if next_rule is None or _default_retention(next_rule) != _default_retention(rule):
         days = rule.protection.default_days
         default = f" (default retention: {_counted(days, 'day')})" if days else ""
-        yield Setting("bucket", rule.prefix, f"Object Lock for {_shown(rule.prefix)}{default}")
+        is_weaker = next_rule is None or _has_weaker_default(next_rule, rule)
+        yield Setting("bucket", rule.prefix, f"Object Lock for {_shown(rule.prefix)}{default}", is_weaker)
+
+
+def _has_weaker_default(new: KeepRule, old: KeepRule) -> bool:
+    new_mode, new_days = _default_retention(new)
+    old_mode, old_days = _default_retention(old)
+    return new_mode < old_mode or new_days < old_days
 
 
 def _default_retention(rule: KeepRule) -> tuple[int, int]:

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, NotAppliedError, SplitDatabaseError
+from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, SplitDatabaseError
 from fileserver.client.history.past import AnySession
-from fileserver.client.session import Session, expect
+from fileserver.client.session import expect
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import Name
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ReadRange
-from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, files_of, has_magic_number, is_journal, journals_of
+from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, files_of, has_magic_number, journals_of
 
 
 async def find_databases(session: AnySession, names: Iterable[Name], earlier: Mapping[Name, int]) -> set[Name]:
@@ -58,25 +58,6 @@ def _split_by_revert(database: Name, journal: Name, *, is_only_at_target: bool) 
     if is_only_at_target:
         text += "; or stop the program, and checkpoint the database or move that journal away"
     return SplitDatabaseError(text)
-
-
-async def find_journals(session: Session, names: Iterable[Name]) -> list[Name]:
-    """Return those of some names that are journals now. It only serves a warning, so a failure counts as none."""
-    names = sorted(name for name in names if not is_too_long(name))
-    try:
-        replies = await session.ask_all([ReadRange(name, 0, MAGIC_BYTES) for name in names])
-    except NotAppliedError:
-        return []
-    heads = {name: reply for name, reply in zip(names, replies, strict=True) if isinstance(reply, Excerpt)}
-    return [name for name, head in heads.items() if is_journal(name, bytes_of(head.content))]
-
-
-def explain_leftover_journal(journal: bytes) -> str:
-    """Return the warning for a journal that stays where a transfer, a copy or a move puts a database."""
-    return (
-        f"only the target has {journal.decode(errors='backslashreplace')}: if that is the journal of an earlier "
-        "SQLite database, move it away before a program opens the new one, or SQLite may corrupt that"
-    )
 
 
 async def _head_of(session: AnySession, name: Name, version: int | None = None) -> bytes:

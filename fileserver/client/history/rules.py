@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fileserver.client.errors import BadRequestError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, DataLossError, DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect, rule_set_in
 from fileserver.model.answers import Removals
@@ -12,6 +12,7 @@ from fileserver.model.commands import SetRule
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
+from fileserver.model.names import path_of
 from fileserver.model.queries import ListRules, PreviewRule
 
 if TYPE_CHECKING:
@@ -33,6 +34,25 @@ async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = Fa
     except NoSuchFileError as error:
         blame_rule(error)
         raise
+
+
+async def describe_loss(session: AnySession, change: SetRule) -> str | None:
+    """Say which versions a change of a rule would remove at once; None if it removes none."""
+    try:
+        removals = await preview_rule(session, change)
+    except DeniedError:  # The change will be denied too, with a better message.
+        return None
+    if not removals.versions:
+        return None
+    versions = "1 version" if removals.versions == 1 else f"{removals.versions} versions"
+    where = path_of(change.name).decode(errors="replace") or "all files"
+    return f"this permanently removes {versions} ({removals.size_bytes} bytes) from {where}"
+
+
+async def refuse_removals(session: AnySession, change: SetRule) -> None:
+    """Raise DataLossError if a change of a rule would remove versions at once."""
+    if loss := await describe_loss(session, change):
+        raise DataLossError(loss, [path_of(change.name).decode(errors="replace")])
 
 
 def blame_rule(error: NoSuchFileError) -> None:

@@ -114,9 +114,7 @@ async def transfers_to_get(
     paths = [*dict.fromkeys(path for path in found.values() if path is not None)]
     for missing in (argument for argument, path in found.items() if path is None):
         if follows or not paths:
-            hint = "; to wait for a folder, end its path with /" if follows else ""
-            if client.shown_instant is not None:
-                hint = f" at {client.shown_instant}"
+            hint = "" if client.shown_instant is None else f" at {client.shown_instant}"
             raise NoSuchFileError(f"there is no such file or folder: {missing.decode()}{hint}")
         report.failed(missing, "there is no such file or folder")
     return await _transfers(client, [_local_ends(paths, local, are_several=len(arguments) > 1)], report, rules)

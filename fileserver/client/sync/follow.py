@@ -14,6 +14,7 @@ import anyio
 
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError
 from fileserver.client.sync.get import Get
+from fileserver.client.sync.losses import ClusterReplacedError
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Transfer
 from fileserver.client.watches.grace import GracePeriod
@@ -27,10 +28,15 @@ _RETRY_SECONDS: Final = 1.0
 
 
 async def plan_patiently(plan: Callable[[], Awaitable[list[Transfer]]], report: Report) -> list[Transfer]:
-    """Return the transfers to follow, once the cluster is available. A follower may boot before the servers."""
+    """Return the transfers to follow, once the cluster and the sources are there. A follower may boot first."""
+    missing = None
     while True:
         try:
             return await plan()
+        except NoSuchFileError as error:
+            if str(error) != missing:
+                missing = str(error)
+                report.warn(f"{missing}; waiting for it")
         except NotAppliedError as error:
             report.warn(f"{reason_for(error)}; trying again")
         await anyio.sleep(_RETRY_SECONDS)
@@ -51,6 +57,8 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
                 if watch is None:  # Begin before the listing, so that no change falls in between.
                     watch = await _begin_watch(transfer)
                 is_complete = await get.run()
+            except ClusterReplacedError:
+                raise
             except NoSuchFileError as error:
                 kept = "the local files are kept; " if transfer.rules.deletes else ""
                 transfer.report.failed(b"", f"{error}; {kept}waiting for it")

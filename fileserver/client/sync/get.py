@@ -14,9 +14,9 @@ from typing import Final
 import attrs
 
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError
-from fileserver.client.history.databases import explain_leftover_journal
 from fileserver.client.history.past import skipping_notes
 from fileserver.client.selection.clashes import namesakes_in, obstacle_for
+from fileserver.client.selection.journals import Side, check_source, check_target
 from fileserver.client.selection.paths import (
     ancestors_of,
     counterpart_of,
@@ -34,14 +34,14 @@ from fileserver.client.sync.comparison import has_same_content, has_same_time, i
 from fileserver.client.sync.local import LocalFile
 from fileserver.client.sync.losses import Losses
 from fileserver.client.sync.parallel import SMALL_BYTES, for_each
+from fileserver.client.sync.refusals import confirm_emptying, emptied_roots, local_side, remote_side
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.target import Replacement, Target, Unrepresentable
 from fileserver.client.sync.transfer import RemoteTree, Transfer
 from fileserver.model.attributes.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
-from fileserver.model.files import Name
 from fileserver.model.names import name_of
-from fileserver.model.sqlite_files import MAGIC_BYTES, is_journal, journals_of
+from fileserver.model.sqlite_files import database_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
@@ -74,12 +74,15 @@ class Get:
         """What each root had when it was last downloaded, without empty folders."""
         self._skipped: set[bytes] = set()
         """What the last listing had that isn't data. Later runs needn't name it again."""
+        self._is_first = True
 
     async def run(self) -> bool:
         """Download what differs. Return whether the directory now has one instant's files, except impossible ones.
 
         Raises:
             NoSuchFileError: a source has no files, and isn't known to have been emptied. Nothing was changed.
+            SplitDatabaseError: a SQLite database would be separated from its journal. Nothing was changed.
+            ClusterReplacedError: a follower that deletes has reached another cluster. Nothing was changed.
             ClientError: the cluster has failed.
             OSError: the target can't be opened or flushed.
         """
@@ -98,6 +101,8 @@ class Get:
         partial = await transfer.partly_readable()
         remote = await transfer.remote_files(skips_unknown=transfer.rules.skips_unknown, takes_named_locks=True)
         partial |= await transfer.partly_readable()  # A permission may have been given or taken in the meantime.
+        if self._follows and transfer.rules.deletes:
+            await self._losses.check_cluster()
         if partial and self._follows:
             raise DeniedError(_PARTLY_READABLE)
         for note in skipping_notes(remote.unknown):
@@ -110,12 +115,13 @@ class Get:
         self._known = {path: pair for path, pair in self._known.items() if path in remote.files}
         transfer.report_skipped(remote.skipped - self._skipped)
         self._skipped = remote.skipped
-        attempt = _Attempt(transfer, self.target, self._known)
+        attempt = _Attempt(transfer, self.target, self._known, is_first=self._is_first)
         try:
             await attempt.run(remote, partial, self._losses.paths | protected)
         finally:
             self.has_changed |= attempt.has_changed
             self.target.tidy()
+        self._is_first = False
         return attempt
 
     async def _check_sources(self, remote: RemoteTree) -> None:
@@ -136,8 +142,6 @@ class Get:
                 continue
             last = self._last_files.get(root)
             versions = {file.name: file.version for file in last or ()}
-            if last is None and root in found and self._follows and transfer.rules.deletes:
-                versions = dict.fromkeys(self._local_names(root), 0)  # These files stand for the run before a restart.
             if versions:
                 if not await transfer.client.were_deleted(source, versions):
                     what = source.decode() or "the cluster"
@@ -148,21 +152,19 @@ class Get:
                 )
         self._last_files = {root: found.get(root, []) for root in transfer.roots}
 
-    def _local_names(self, root: bytes) -> list[Name]:
-        """Return the names that the local files of a root would have in the cluster."""
-        transfer = self._transfer
-        with suppress(FileNotFoundError):
-            transfer.directory.open()
-        files = [path for path in transfer.local_files().files if not is_directory(path)]
-        return [name_of(transfer.remote_path(path)) for path in files if transfer.root_of(path) == root]
-
 
 class _Attempt:
     """Makes the directory like one listing."""
 
     def __init__(
-        self, transfer: Transfer, target: Target, known: dict[bytes, tuple[RemoteFile, LocalFile | None]]
+        self,
+        transfer: Transfer,
+        target: Target,
+        known: dict[bytes, tuple[RemoteFile, LocalFile | None]],
+        *,
+        is_first: bool,
     ) -> None:
+        self._is_first: Final = is_first
         self.has_changed = False
         self.is_complete = True
         self.outdated: Final[list[bytes]] = []
@@ -179,12 +181,16 @@ class _Attempt:
         """What was created or changed in some way, but hasn't been reported yet."""
         self._retimed: Final[set[bytes]] = set()
         """What has only got another time."""
+        self._arrived: Final[set[bytes]] = set()
+        """The files that have the source's content."""
         self._is_top_new = False
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
 
     async def run(self, remote: RemoteTree, partial: set[bytes], lost: set[bytes]) -> None:
         transfer = self._transfer
+        source = remote_side(transfer, remote)
+        await check_source(source, {transfer.remote_path(path): path for path in remote.files})
         # A folder exists even if all of its files are left out, but then it displaces no file of the same name.
         folders = parents_of([*remote.skipped, *remote.excluded]) - {b""}
         bare = {
@@ -204,6 +210,10 @@ class _Attempt:
         for root in sorted(partial):
             self.fail(root, _PARTLY_READABLE)
             extra = [path for path in extra if transfer.root_of(path) != root]
+        doomed = {*extra} if self._rules.deletes else set()
+        await self._check_databases(source, doomed)
+        if self._is_first:  # Later, a follower has seen the deletions.
+            await self._confirm_emptying(remote, doomed)
         if self._rules.deletes:
             self._delete([path for path in extra if _is_in_the_way(path, wanted)])
         permissions = self._permissions(directories)
@@ -219,7 +229,7 @@ class _Attempt:
             await self._target.publish_group()
         self.is_complete &= has_succeeded
         if self._rules.deletes and not self.outdated:
-            self._delete([path for path in extra if path in self._local])
+            self._delete([path for path in extra if path in self._local and not self._is_still_needed(path)])
         self._make_links()
         self._target.tidy()
         # Children go first, since a directory's mode may lock us out.
@@ -227,6 +237,32 @@ class _Attempt:
             self._finish_directory(path, permissions[path], is_empty=path not in parents)
         if not self._rules.is_dry_run:
             await self._target.flush()
+
+    async def _check_databases(self, source: Side, doomed: set[bytes]) -> None:
+        transfer = self._transfer
+
+        async def is_unchanged(path: bytes) -> bool:
+            local = self._local.get(path)
+            if local is None or self._rules.is_forced:
+                return False
+            return await has_same_content(transfer, path, local, self._remote[path], may_download=True)
+
+        origins = {path: transfer.remote_path(path) for path in self._remote if not is_directory(path)}
+        target = local_side(transfer, (*self._local, *self._excluded))
+        await check_target(source, target, origins, doomed, is_unchanged)
+
+    async def _confirm_emptying(self, remote: RemoteTree, doomed: set[bytes]) -> None:
+        """Ask before an empty source empties its target, unless the history shows that those files were deleted."""
+        transfer = self._transfer
+        for root, lost in emptied_roots(transfer, remote.files, doomed):
+            versions = {name_of(transfer.remote_path(path)): 0 for path in lost}
+            if not await transfer.client.were_deleted(transfer.roots[root], versions):
+                confirm_emptying(transfer, root, lost, is_put=False)
+
+    def _is_still_needed(self, path: bytes) -> bool:
+        """Return whether an extra file may be the journal of a database that couldn't be replaced."""
+        database = database_of(path)
+        return database in self._remote and database in self._local and database not in self._arrived
 
     def _possible(self, listed: dict[bytes, RemoteFile]) -> dict[bytes, RemoteFile]:
         """Return the files that a file system can hold, and report the others. Open the target for this."""
@@ -415,6 +451,7 @@ class _Attempt:
             raise OSError(errno.EEXIST, "a local link, device, pipe or socket is in the way; remove it")
         try:
             if local is not None and not self._rules.is_forced and await self._keep(path, local, remote):
+                self._arrived.add(path)
                 if path in self._touched:
                     self._report(path)(None)
                 else:
@@ -531,24 +568,11 @@ class _Attempt:
             else:
                 if path not in self._retimed:
                     self.has_changed = True
-                    self._report_journals(path)
+                self._arrived.add(path)
                 remote = self._remote.get(path)
                 self._transfer.report.changed("get", path, remote.size_bytes if remote else 0)
 
         return report
-
-    def _report_journals(self, path: bytes) -> None:
-        """Name the SQLite journals that stay next to a downloaded file, although the source doesn't have them."""
-        transfer = self._transfer
-        if is_directory(path):
-            return
-        for journal in journals_of(path):
-            is_unlisted = path in transfer.roots or journal in self._excluded
-            may_stay = is_unlisted or (journal in self._local and not self._rules.deletes)
-            if journal in self._remote or not may_stay:
-                continue
-            if is_journal(journal, transfer.directory.head_of(journal, MAGIC_BYTES)):
-                transfer.report.warn(explain_leftover_journal(journal))
 
     def fail(self, path: bytes, why: str) -> None:
         """Report a failure that another run may overcome."""

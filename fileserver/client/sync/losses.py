@@ -1,11 +1,9 @@
 """Tells the files that a cluster has deleted from those that it has lost, for ``get --follow --delete``.
 
-A file also vanishes from the listing when a new cluster takes over the addresses, or when the servers are rolled back.
-The local file may then be the last copy. A real deletion is recorded in the history, after every version in the listing
-that still showed the file. So if the history covers that period and contains no deletion, the file was lost.
-
-If the history doesn't reach back that far, the listing decides. That includes ``restore`` and ``recover``, which begin
-a new history, and after which the operator expects clients to follow.
+A file also vanishes from the listing when another cluster takes over the addresses, or the servers are rolled back.
+The local file may then be the last copy. Another cluster has another id, but a rollback shows only in the history. A
+real deletion is recorded there, after every version in the listing that still showed the file. So if the history covers
+that period and contains no deletion, the file was lost. If it doesn't reach back that far, the listing decides.
 """
 
 from __future__ import annotations
@@ -16,7 +14,12 @@ from fileserver.client.errors import BadRequestError, DeniedError, GoneError
 from fileserver.client.selection.paths import is_directory
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import name_of
+
+
+class ClusterReplacedError(BadRequestError):
+    """The addresses lead to another cluster than at the start."""
 
 
 class Losses:
@@ -27,6 +30,18 @@ class Losses:
         """The files that have vanished without a deletion, and haven't reappeared."""
         self._transfer: Final = transfer
         self._previous: dict[bytes, RemoteFile] = {}
+
+    async def check_cluster(self) -> None:
+        """Raise ClusterReplacedError if the latest listing may be from another cluster than the first."""
+        client = self._transfer.client
+        found = ServerStatus.parse(await client.status()).cluster_id
+        client.first_cluster_id = client.first_cluster_id or found
+        if found and found != client.first_cluster_id:
+            raise ClusterReplacedError(
+                f"nothing was deleted: the addresses now lead to another cluster ({found}, not "
+                f"{client.first_cluster_id}), as after a restore. The local files may be the only copies, so save "
+                "those that you need, and then run this command again; --dry-run in place of --follow lists its changes"
+            )
 
     async def update(self, remote: RemoteTree) -> None:
         """Record and report the files that were lost since the previous listing. Raises ClientError."""

@@ -7,7 +7,7 @@ caller's tasks; and a blocking program may have a running loop in its own thread
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path, PurePosixPath
@@ -18,7 +18,7 @@ import anyio.to_thread
 from anyio.from_thread import start_blocking_portal
 
 from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path
-from fileserver.client.errors import IncompleteError
+from fileserver.client.errors import DataLossError, IncompleteError
 from fileserver.client.options import ClientOptions
 from fileserver.client.results import EscapedBytes, EscapedText, Summary, returned_path
 from fileserver.client.selection.exclusions import Exclusions
@@ -43,7 +43,10 @@ class Job:
         force: bool,
         all_links: bool = False,
         skip_unknown: bool = False,
+        *,
+        allow_loss: bool = False,
     ) -> None:
+        self._allows_loss: Final = allow_loss
         self._options: Final = options
         self._rules: Final = Rules(delete, dry_run, force, all_links, Exclusions(exclude), skip_unknown)
         self._summary: Final = Summary()
@@ -62,7 +65,9 @@ class Job:
             (transfer,) = await transfers_to_put(client, sources, target, self, self._rules, are_several=False)
             self._paths_of = partial(transfer.whole_paths, is_put=True)
             with closing(transfer.directory):
-                await Put(transfer).run()
+                put = Put(transfer)
+                await put.prepare()
+                await put.run()
         return self._result()
 
     async def get(self, path: AnyName, local: AnyPath | None, at: When | None = None) -> Summary:
@@ -110,6 +115,14 @@ class Job:
     def warn(self, text: str) -> None:
         """Record a warning."""
         self._summary.warnings.append(text)
+
+    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
+        """Raise DataLossError unless the caller has accepted losses. A dry run records a warning instead."""
+        if self._allows_loss:
+            return
+        if not self._rules.is_dry_run:
+            raise DataLossError(loss, paths)
+        self.warn(f"this needs allow_loss=True: {loss}")
 
 
 def _local(path: AnyPath) -> bytes:

@@ -9,9 +9,9 @@ from io import FileIO
 from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError, VersionError
-from fileserver.client.history.databases import explain_leftover_journal, find_journals
 from fileserver.client.selection.choosing import select_file
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
+from fileserver.client.selection.journals import check_source, check_target, journals_among
 from fileserver.client.selection.paths import (
     ancestors_of,
     counterpart_of,
@@ -26,6 +26,7 @@ from fileserver.client.sync.checksums import STORED, Digests
 from fileserver.client.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
 from fileserver.client.sync.local import LocalFile, Tree
 from fileserver.client.sync.parallel import SMALL_BYTES, for_each
+from fileserver.client.sync.refusals import confirm_emptying, emptied_roots, local_side, remote_side
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.transfer import RemoteTree, Transfer
@@ -37,10 +38,10 @@ from fileserver.model.attributes.metadata import (
     format_time,
     permissions_of,
 )
-from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX, Name
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of
-from fileserver.model.sqlite_files import MAGIC_BYTES, has_magic_number, journals_of
+from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, has_magic_number
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
@@ -58,9 +59,15 @@ class Put:
         self._remote = RemoteTree({}, {}, set(), Unknown(), {})
         self._parents: set[bytes] = set()
         """The local directories from which something is uploaded."""
+        self._refusals: dict[bytes, str] = {}
+        self._accepted: list[bytes] = []
+        self._extras: list[bytes] = []
+        self._is_complete = True
+        self._stored: Final[set[bytes]] = set()
+        """The files that were uploaded."""
 
-    async def run(self) -> None:
-        """Upload what differs, and then delete. Raises ClientError and OSError."""
+    async def prepare(self) -> None:
+        """List both sides, and refuse mistakes. This changes nothing. Raises ClientError and OSError."""
         transfer = self._transfer
         transfer.directory.open()
         tree = transfer.local_files()
@@ -72,28 +79,65 @@ class Put:
         is_complete = all(self._was_never_stored(path, tree) for path in refused)
         if extra and not is_complete:  # What is in the way will stay.
             refused = await self._conflicts(set()) | refused
-        for path, why in refused.items():
-            if refused.keys().isdisjoint(ancestors_of(path)):
-                self._report.failed(path, why)
         blocked = {path for path in refused if is_directory(path)}
         accepted = [path for path in tree.files if path not in refused]
         if blocked:
             accepted = [path for path in accepted if blocked.isdisjoint(ancestors_of(path))]
+        await self._check_databases(tree, accepted, extra)
+        for root, lost in emptied_roots(transfer, tree.files, extra if is_complete else ()):
+            confirm_emptying(transfer, root, lost, is_put=True)
+        self._refusals = refused
+        self._accepted = accepted
+        self._extras = extra
+        self._is_complete = is_complete
+
+    async def run(self) -> None:
+        """Upload what differs, and then delete. Call `prepare` first. Raises ClientError and OSError."""
+        self._transfer.directory.open()
+        for path, why in self._refusals.items():
+            if self._refusals.keys().isdisjoint(ancestors_of(path)):
+                self._report.failed(path, why)
+        accepted = self._accepted
+        extra = self._extras
+        is_complete = self._is_complete
         self._parents = parents_of(accepted)
         # Directories go first, so that nobody gets the files of a private one without its mode.
         directories = {path: 0 for path in accepted if is_directory(path) and self._needs_marker(path)}
         is_complete &= await for_each(directories, self._put_directory, self._report)
-        sizes = {path: tree.files[path].size_bytes for path in accepted if not is_directory(path)}
+        sizes = {path: self._local[path].size_bytes for path in accepted if not is_directory(path)}
         is_complete &= await for_each(sizes, self._put_file, self._report)
         # After a failure, an extra file may be the only copy of one that was renamed.
         if extra and not is_complete:
-            self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
+            stale = [*filter(self._is_stale_journal, sorted(journals_among(extra)))]
+            await for_each(dict.fromkeys(stale, 0), self._delete, self._report)
+            what = "nothing but stale SQLite journals" if stale else "nothing"
+            self._report.failed(b"", f"{what} was deleted, because some files couldn't be uploaded")
         elif extra:
             # Folders go last, for the same reason as above.
             files = [path for path in extra if not is_directory(path)]
             folders = [path for path in extra if is_directory(path)]
             for paths in (files, folders):
                 await for_each(dict.fromkeys(paths, 0), self._delete, self._report)
+
+    async def _check_databases(self, tree: Tree, accepted: list[bytes], extra: list[bytes]) -> None:
+        transfer = self._transfer
+        targets = {path: transfer.remote_path(path) for path in accepted if not is_directory(path)}
+        origins = {target: path for path, target in targets.items()}
+
+        async def is_unchanged(target: bytes) -> bool:
+            path = origins[target]
+            remote = self._remote.files.get(path)
+            return remote is not None and await self._is_stored(path, self._local[path], remote)
+
+        source = local_side(transfer, (*tree.files, *tree.excluded))
+        await check_source(source, targets)
+        removed = {*map(transfer.remote_path, extra)}
+        await check_target(source, remote_side(transfer, self._remote), origins, removed, is_unchanged)
+
+    def _is_stale_journal(self, journal: bytes) -> bool:
+        """Return whether an extra file would corrupt a database that has just been uploaded."""
+        database = database_of(journal)
+        return database in self._stored and has_magic_number(self._transfer.directory.head_of(database, MAGIC_BYTES))
 
     def _refused(self, tree: Tree) -> dict[bytes, str]:
         """Return why local files can't be read or stored."""
@@ -234,24 +278,7 @@ class Put:
                 else:
                     await self._write(path, source, local, await Digests(STORED).add_file(file, local.size_bytes))
         self._report.changed("put", path, local.size_bytes)
-        await self._report_journals(path)
-
-    async def _report_journals(self, path: bytes) -> None:
-        """Name the SQLite journals that stay next to an uploaded file, although the source doesn't have them."""
-        transfer = self._transfer
-        shown: dict[Name, bytes] = {}
-        if path not in transfer.roots:
-            for journal in journals_of(path):
-                stays = journal in self._remote.excluded or (journal in self._remote.files and not self._rules.deletes)
-                if stays and journal not in self._local:
-                    shown[name_of(transfer.remote_path(journal))] = journal
-        elif has_magic_number(transfer.directory.head_of(path, MAGIC_BYTES)):  # Spare other files the requests.
-            for journal in journals_of(transfer.roots[path]):
-                if journal not in transfer.roots.values():
-                    shown[name_of(journal)] = journal
-        if shown:
-            for name in await find_journals(transfer.client.session, shown):
-                self._report.warn(explain_leftover_journal(shown[name]))
+        self._stored.add(path)
 
     async def _keep(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
         """Return whether the cluster has the right content. If so, correct the metadata and report the file."""

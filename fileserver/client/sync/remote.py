@@ -56,6 +56,8 @@ class Remote(Operations):
     """Whether a server has found damaged content, and hasn't been able to repair it."""
     shown_instant: Instant | None = None
     """The instant that transfers show; None for the present."""
+    first_cluster_id: str | None = None
+    """The cluster that this client has reached first."""
 
     @classmethod
     @asynccontextmanager
@@ -69,8 +71,9 @@ class Remote(Operations):
             await client.close()
 
     async def check_status(self) -> None:
-        """Find out whether the cluster has damaged content."""
+        """Find out which cluster this is, and whether it has damaged content."""
         status = ServerStatus.parse(await self.status())
+        self.first_cluster_id = self.first_cluster_id or status.cluster_id
         if status.content.damaged_files:
             self.has_damage = True
 

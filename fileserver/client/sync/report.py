@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
 Action: TypeAlias = Literal["put", "get", "delete"]
@@ -27,6 +28,9 @@ class Report(Protocol):
 
     def warn(self, text: str) -> None:
         """Note something that the user should know, but that isn't a failure."""
+
+    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
+        """Return only if the user accepts the loss of these files of the target, or if this is a dry run."""
 
 
 class Meter:

@@ -61,7 +61,10 @@ def limit_versions(world, limit):
             world.manage("write", path, data=data)
             written[admin.stat(path).version] = data.content
         require(kept_count() == 3, f"a rule keeps {kept_count()} of 3 versions")
-        world.manage("keep", folder, *limit)
+        if limit[0] == "--versions":
+            require(world.fs("keep", folder, *limit, user="admin").status, "a script removes versions without --yes")
+            require(kept_count() == 3, "a refused rule has removed versions")
+        world.manage("keep", folder, *limit, "--yes")
         eventually(lambda: kept_count() == wanted_count, f"the rule doesn't keep {wanted_count} versions")
         for version in [*written][-1 - wanted_count :]:
             require(admin.read(path, version=version).content == written[version], "a kept version has other content")

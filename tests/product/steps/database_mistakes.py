@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 
 from tests.product.model import require
 from tests.product.steps import step
-from tests.product.world import Computed, assume
+from tests.product.world import Computed, Data, assume
 
 _DATABASE, _LOG = "db", "db-wal"
 _FEW_VERSIONS, _LATER_CHANGE = "the log has few versions", "the log has changed again"
@@ -55,7 +55,7 @@ def _write(world, path, content):
     local = world.local / f"D{world.number()}"
     local.write_bytes(content)
     world.note("basenc", "--base16", "-d", after=f"<<< {content.hex().upper()} > {local}")
-    world.manage("put", local, path)
+    world.manage("write", path, data=Data(content, f"cat {local}"))  # put would refuse half of a database.
     local.unlink()
     world.adopt(world.here)
     return world.version_of(world.model.instants[-1])

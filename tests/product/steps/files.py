@@ -3,7 +3,18 @@
 import json
 
 from tests.product.clusters import eventually
-from tests.product.model import DAY_SECONDS, FOLDERS, MAX_FILE_BYTES, NAMES, SIZES, File, Intent, have_clash, require
+from tests.product.model import (
+    DAY_SECONDS,
+    FOLDERS,
+    MAX_FILE_BYTES,
+    NAMES,
+    SIZES,
+    File,
+    Intent,
+    have_clash,
+    may_split_database,
+    require,
+)
 from tests.product.steps import step
 from tests.product.ways import listing, ways_to
 from tests.product.world import Computed, assume
@@ -153,12 +164,13 @@ def _transfer(world, way, method, name, target):
     check_way(world, way, name, target)
     file = world.visible.files.get(name)
     result = world.via(way, method, world.top + name, world.top + target)
+    may_fail = may_split_database(world.model.tree)
     if file is None:
         world.expect(result, Intent(obstacle=f"{name} doesn't exist or can't be read"))
     elif method == "rename":
-        world.expect(result, Intent({name: None, target: world.derived(file)}))
+        world.expect(result, Intent({name: None, target: world.derived(file)}, may_fail=may_fail))
     else:
-        world.expect(result, Intent({target: world.derived(file)._replace(expires=False)}))
+        world.expect(result, Intent({target: world.derived(file)._replace(expires=False)}, may_fail=may_fail))
 
 
 @step(way=ways_to("rename"), name=NAMES, target=NAMES)

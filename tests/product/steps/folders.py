@@ -16,6 +16,7 @@ from tests.product.model import (
     Tree,
     check_outcome,
     have_clash,
+    may_split_database,
     require,
 )
 from tests.product.steps import step
@@ -49,12 +50,15 @@ def move_or_copy(world, command, source, target):
         new_name = new_prefix + name.removeprefix(source)
         copy = world.derived(file)._replace(expires=False)
         targets[new_name] = world.derived(file) if command == "mv" else copy
-    result = world.fs(command, *["-r"] * (is_folder and command == "cp"), world.top + source, world.top + target)
+    accepts_loss = command == "mv" and world.model.protection.is_used
+    options = *["-r"] * (is_folder and command == "cp"), *["--yes"] * accepts_loss
+    result = world.fs(command, *options, world.top + source, world.top + target)
     if (is_folder and new_prefix.startswith(source)) or sources.keys() & targets:
         world.expect(result, Intent(obstacle="the target overlaps the source"))
         return
     moved = {new_prefix + name.removeprefix(source) for name in tree.markers if is_folder and name.startswith(source)}
     may_fail = have_clash({*tree.names(), *targets, *moved}, near=new_prefix) or bool(moved & {*tree.markers})
+    may_fail |= may_split_database(tree)
     world.expect(result, Intent((dict.fromkeys(sources) if command == "mv" else {}) | targets, may_fail=may_fail))
 
 
@@ -119,11 +123,17 @@ def put(world, folder, deletes, pattern):
     intent = Intent(
         {name: file for name, file in changes.items() if name not in locks},
         obstacle=f"{locks} are locks" if locks else "",
-        may_fail=have_clash({*local.names(), *remote.names()}, near=folder) or bool(world.model.quotas),
+        may_fail=have_clash({*local.names(), *remote.names()}, near=folder)
+        or bool(world.model.quotas)
+        or may_split_database(local, remote),
         optional=same,
         goes_on=True,
     )
     options = *["--delete"] * deletes, *excluding(pattern)
+    if changes and not sent and not intent.may_fail:
+        result = world.fs("put", *options, world.local / folder, world.top + folder)
+        world.expect(result, Intent(obstacle="an empty source would empty the target"))
+    options += ("--yes",) * (deletes and not sent)
     world.expect(world.fs("put", *options, world.local / folder, world.top + folder), intent)
 
 
@@ -134,7 +144,7 @@ def put_file(world, name, names_target):
     target = name if names_target else name[: name.rfind("/") + 1]
     same = [name] * (remote.files.get(name, File(None)).content == local.files[name].content)
     sent = local.files[name]._replace(tags=None, expires=None) if same else local.files[name]
-    intent = Intent({name: sent}, may_fail=bool(world.model.quotas), optional=same)
+    intent = Intent({name: sent}, may_fail=bool(world.model.quotas) or may_split_database(local, remote), optional=same)
     result = world.fs("put", world.local / name, world.top + target)
     world.expect(result, Intent(obstacle=f"{name} is a lock") if remote.has_lock(name) else intent)
 
@@ -142,13 +152,13 @@ def put_file(world, name, names_target):
 def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False):
     """Run ``get``, and check that the directory has got these files."""
     before = tree_at(world.local)
-    result = world.fs(
-        "get", *["--delete"] * deletes, *excluding(pattern), *options, world.top + folder, f"{world.local}/{folder}"
-    )
     data = remote.data_under(folder)
     changes = {name: as_local(file) for name, file in included(data, folder, pattern).items()}
+    may_be_empty = all(data[name].has_lock_mark for name in changes)
+    flags = *["--delete"] * deletes, *["--yes"] * (deletes and may_be_empty), *excluding(pattern)
+    result = world.fs("get", *flags, *options, world.top + folder, f"{world.local}/{folder}")
     optional = [name for name in changes if options and data[name].has_lock_mark]  # The past has no expiry.
-    may_fail |= not world.model.may(world.user, "read", folder)
+    may_fail |= not world.model.may(world.user, "read", folder) or may_split_database(before, remote)
     if deletes and world.model.may(world.user, "read", folder):
         extra = included(before.under(folder), folder, pattern).keys() - remote.files.keys()
         # Only a folder with data takes the place of a file. Patterns may exclude a marker, so look at the outcome.

@@ -58,6 +58,7 @@ def check_followed_directory(world):
     world.note("ls", "-lR", directory)
 
     def is_equal():
+        assume("lead to another cluster" not in output.with_suffix(".err").read_text())  # It stops after a recover.
         try:
             found = _contents(tree_at(directory).files)
         except OSError:  # The directory is changing.

@@ -95,7 +95,7 @@ def derive_data_from_locks(world, how, rule):
     rules = world.admin(world.here).rules(world.top)
     assume(not model.may_refuse_content and all(each.state == "ended" for each in rules))
     earlier = _derive(world, how)
-    world.manage("keep", world.top, *rule)
+    world.manage("keep", world.top, *rule, "--yes")
     _check_kept(world, earlier, "before the rule")
     _check_kept(world, _derive(world, how), "under the rule")
     if "--lock" in rule:

@@ -25,7 +25,7 @@ def keep_everything(world):
 
 @step("keep", weight=0.5, folder=FOLDERS, options=("--versions 1", "--days 1", "--off", "--leave-out"))
 def change_rule(world, folder, options):
-    status = world.fs("keep", world.top + folder, *options.split(), user="admin").status
+    status = world.fs("keep", world.top + folder, *options.split(), "--yes", user="admin").status
     may_fail = world.model.lacks_room or world.model.protection.is_used or options in {"--off", "--leave-out"}
     require(not status or may_fail, "the rule is refused")
     protection = world.model.protection

@@ -29,7 +29,7 @@ def _keep_every_version(world):
 def lock_rule(world, folder):
     assume(not world.model.protection.folders)
     _keep_every_version(world)
-    world.manage("keep", world.top + folder, "--days", 1, "--lock")
+    world.manage("keep", world.top + folder, "--days", 1, "--lock", "--yes")
     world.model.protection.folders.add(folder)
 
 
@@ -109,7 +109,7 @@ def try_to_weaken_rule(world, how):
     assume(protection.is_used and world.model.tree.names())
     folder = min(protection.folders, default="")
     for prefix in (folder, f"{folder}narrower/"):
-        result = world.fs("keep", world.top + prefix, *how.split(), user="admin")
+        result = world.fs("keep", world.top + prefix, *how.split(), "--yes", user="admin")
         require(result.status, f"keep {how} has weakened the protection of '{prefix}'")
 
 
@@ -121,7 +121,7 @@ def prune_unprotected_versions(world):
     assume(not model.may_refuse_content and not world.unchecked)
     model.known_since = None
     answer(world, "delete_object", Key=_LAST_KEY)
-    world.manage("keep", world.top, "--days", 0.000001)
+    world.manage("keep", world.top, "--days", 0.000001, "--yes")
     eventually(
         lambda: "DeleteMarkers" not in answer(world, "list_object_versions", Prefix=_LAST_KEY),
         "protected versions hold up the pruner",

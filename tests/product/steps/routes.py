@@ -5,7 +5,7 @@ import json
 from urllib.parse import quote
 from zipfile import ZipFile
 
-from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, require
+from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, may_split_database, require
 from tests.product.steps import step
 from tests.product.steps.files import EMPTY, check_read
 from tests.product.steps.past import AGES, check_earlier_read, check_revert, file_revert
@@ -39,7 +39,8 @@ def rename_all(world, way, folder, target):
     for name, file in files.items():
         new_name = target + name.removeprefix(folder)
         changes[new_name] = world.derived(file)
-    world.expect(world.via(way, "rename_all", world.top + folder, world.top + target), Intent(changes))
+    intent = Intent(changes, may_fail=may_split_database(world.model.tree))
+    world.expect(world.via(way, "rename_all", world.top + folder, world.top + target), intent)
 
 
 @step(opens=True)

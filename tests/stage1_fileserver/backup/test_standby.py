@@ -178,7 +178,7 @@ def test_a_mistake_can_be_undone_in_the_standby_even_if_the_rule_was_shortened(s
         catch_up(standby, source)
         source.keep(top, days=30), source.write(name, "bad")
         catch_up(standby, source)
-        source.keep(top, days=1, versions=1), source.delete(name), source.purge_all(top)
+        source.keep(top, days=1, versions=1, allow_loss=True), source.delete(name), source.purge_all(top)
         catch_up(standby, source)
     assert [(rule.prefix.decode(), rule.days, rule.versions) for rule in target.rules(top)] == [(top + "in/", 30, None)]
     assert ["keeps more than ours" in each for each in warnings] == [True]

@@ -16,7 +16,7 @@ from pathlib import Path
 import anycrc
 import pytest
 
-from fileserver.client import Client
+from fileserver.client import Client, DataLossError, SplitDatabaseError
 from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     FILE_BYTES_MAX,
     changes,
@@ -61,48 +61,98 @@ def test_a_change_that_keeps_size_and_time_is_transferred(fs: Run, size_bytes: i
         assert described(Path("out")) == described(Path("in"))
 
 
-def test_a_log_that_stays_next_to_a_newer_database_is_named(fs: Run) -> None:
-    def warned_of(*options: str) -> list[str]:
-        errors = fs("put", "in", "t/copy/", *options).stderr + fs("get", "t/mirror/", "out", *options).stderr
-        return re.findall(r"only the target has (\S+):", errors.decode())
-
-    make_files(Path("in"), {"db": b"old", "db-wal": WAL, "db-journal": b""})
-    fs("put", "in", "t/mirror/")
-    assert warned_of() == []
-    Path("in/db-wal").unlink()
-    Path("in/db-journal").unlink()
-    Path("in/db").write_bytes(b"newer")
-    fs("put", "in", "t/mirror/", "--delete")
-    assert warned_of("--delete", "--dry-run") == []
-    assert warned_of("--delete", "--dry-run", "--exclude", "*-wal") == ["db-wal", "db-wal"]
-    assert warned_of() == ["db-wal", "db-wal"]
-
-
-@pytest.mark.parametrize(
-    ("command", "journals"),
-    [
-        ("put new/db t/old/db", ["t/old/db-wal"]),
-        ("put new/db new/other t/old/", ["t/old/db-wal"]),
-        ("put pair/db pair/db-wal t/old/", []),
-        ("put new/db t/old/notes", []),
-        ("get t/new/db old/db", ["db-wal"]),
-        ("get t/pair/db t/pair/db-wal old", []),
-        ("get t/new/db old/notes", []),
-        ("cp t/new/db t/old/db", ["t/old/db-wal"]),
-        ("cp t/pair/db t/pair/db-wal t/old/", []),
-        ("cp t/new/db t/old/notes", []),
-        ("cp -r t/new/ t/old", ["t/old/db-wal"]),
-        ("mv t/new/db t/old/", ["t/old/db-wal"]),
-        ("mv t/new/ t/old", ["t/old/db-wal"]),
-    ],
-)
-def test_a_journal_that_stays_next_to_a_replaced_database_is_named(fs: Run, command: str, journals: list[str]) -> None:
+@pytest.fixture
+def databases(fs: Run) -> None:
     make_files(Path("old"), {"db": DATABASE + b"old", "db-wal": WAL, "db-journal": b"", "notes-journal": b"a diary"})
-    make_files(Path("new"), {"db": DATABASE + b"new", "other": b""})
-    make_files(Path("pair"), {"db": DATABASE + b"new", "db-wal": WAL + b"new"})
-    assert fs("put", "old", "new", "pair", "t/").returncode == 0
-    done = fs(*command.split())
-    assert (done.returncode, re.findall(r"only the target has (\S+):", done.stderr.decode())) == (0, journals)
+    make_files(Path("new"), {"db": DATABASE + b"new", "db-wal": b"", "db-shm": b"index", "other": b"text"})
+    make_files(Path("bare"), {"db": DATABASE + b"bare"})
+    make_files(Path("same"), {"db": DATABASE + b"old"})
+    make_files(Path("pair"), {"db": DATABASE + b"pair", "db-wal": WAL + b"pair"})
+    assert fs("put", "old", "new", "bare", "same", "pair", "t/").returncode == 0
+
+
+@pytest.mark.usefixtures("databases")
+def test_a_database_is_never_separated_from_its_journal(fs: Run, client: Client) -> None:
+    at_target = (
+        *("put bare/db t/old/db", "put new/other t/old/db", "put new/other bare/db t/old/", "put bare t/old/"),
+        *("put bare t/old/ --delete --exclude *-wal", "put bare t/old/ --delete --exclude db", "put bare t/old/ -n"),
+        *("get t/bare/db old/db", "get t/bare/ old", "get t/bare/ old --delete --exclude *-wal"),
+        *("cp t/bare/db t/old/db", "cp -r t/bare/ t/old", "mv t/bare/db t/old/", "mv t/bare/ t/old"),
+    )
+    at_source = (
+        *("put pair/db t/x", "put pair/db-wal t/x", "put pair t/x/ --exclude *-wal", "put pair t/x/ --exclude db"),
+        *("get t/pair/db x", "get t/pair/db-wal x", "get t/pair/ x --exclude *-wal"),
+        *("cp t/pair/db t/x", "mv t/pair/db t/x", "mv t/pair/db-wal t/x"),
+    )
+    before = client.list("t/"), contents(Path())
+    for command in at_target + at_source:
+        done = fs(*command.split())
+        assert (done.returncode, b"checkpoint" in done.stderr) == (3, True), command
+        assert command in at_target or b"remove" not in done.stderr
+    assert ([each.version for each in client.list("t/")], contents(Path())) == (
+        [each.version for each in before[0]],
+        before[1],
+    )
+    assert not Path("x").exists()
+
+
+@pytest.mark.usefixtures("databases")
+def test_whole_databases_and_ordinary_files_are_transferred(fs: Run) -> None:
+    for command in (
+        *("put same t/old/", "get t/same/ old", "put new/db t/x", "mv t/new/db-shm t/y", "get t/new/db x"),
+        *("put new/other t/old/notes", "cp t/new/other t/old/notes", "get t/new/other old/notes"),
+        *("put pair/db pair/db-wal t/old/", "get t/pair/db t/pair/db-wal old", "cp t/pair/db t/pair/db-wal t/old/"),
+        *("put bare t/old/ --delete", "get t/bare/ old --delete", "mv t/pair/db t/pair/db-wal t/old/"),
+    ):
+        assert fs(*command.split()).returncode == 0, command
+    assert contents(Path("old")) == contents(Path("bare"))
+
+
+@pytest.mark.usefixtures("databases")
+def test_python_does_not_separate_a_database_from_its_journal(client: Client) -> None:
+    for method, source, target in (
+        (client.copy, "t/pair/db", "t/x"),
+        (client.rename, "t/pair/db-wal", "t/x"),
+        (client.rename, "t/bare/db", "t/old/db"),
+        (client.rename_all, "t/bare/", "t/old/"),
+        (client.rename_all, "t/pair/db-", "t/x-"),
+        (client.put, "bare", "t/old/"),
+        (client.get, "t/pair/db", "x"),
+    ):
+        with pytest.raises(SplitDatabaseError):
+            method(source, target)
+    assert client.rename("t/new/db", "t/x") == client.stat("t/x").version
+    assert client.rename("t/x", "t/y") == client.stat("t/y").version
+    assert client.copy("t/y", "t/z") == client.stat("t/z").version
+    assert client.rename_all("t/pair/", "t/old/") == 2
+
+
+def test_an_empty_source_empties_its_target_only_with_consent(fs: Run, client: Client) -> None:
+    make_files(Path("out"), {"f": b"last copy"})
+    Path("unmounted/lost+found").mkdir(parents=True)
+    write(client, {"t/full/f": b"last copy", "t/empty/": b""})
+    for command in ("put unmounted t/full/ --delete", "get t/empty/ out --delete"):
+        done = fs(*command.split())
+        assert (done.returncode, b"--yes" in done.stderr) == (2, True)
+        done = fs(*command.split(), "--dry-run")
+        assert (done.returncode, b"would ask" in done.stderr) == (0, True)
+    assert fs("get", "t/empty/", "out", "--delete", "--follow").returncode == 2
+    for method, source, target in (client.put, "unmounted", "t/full/"), (client.get, "t/empty/", "out"):
+        with pytest.raises(DataLossError, match="has no files"):
+            method(source, target, delete=True)
+    assert (client.exists("t/full/f"), Path("out/f").exists()) == (True, True)
+    assert fs("put", "unmounted", "t/full/", "--delete", "--yes").returncode == 0
+    assert client.get("t/empty/", "out", delete=True, allow_loss=True).deleted == ["out/f"]
+    assert not client.exists("t/full/f")
+
+
+@pytest.mark.usefixtures("fs")
+def test_follow_waits_for_a_missing_source(client: Client, running: Server) -> None:
+    with Process(command_for(running, "get", "t/late", "out", "--follow"), stderr=subprocess.PIPE) as process:
+        assert b"waiting for it" in process.stderr.readline()
+        write(client, {"t/late": b"x"})
+        awaited(Path("out").exists, process)
+        process.terminate()
 
 
 def test_a_new_mode_is_transferred(fs: Run) -> None:
@@ -160,7 +210,6 @@ def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
     for status, text, *arguments in (
         (1, "No such file", "put", "missing", "t/", "--delete"),
         (1, "no such file or folder: typo/", "get", "typo/", "in", "--delete"),
-        (1, "end its path with /", "get", "typo", "in", "--follow"),
         (2, "name a folder", "put", "in", "", "--delete"),
         (2, "single files", "get", "t/f", "in", "--delete"),
         (2, "in/f: ", "get", "t/", "in/f"),
@@ -641,20 +690,11 @@ def test_get_keeps_the_files_that_the_user_may_no_longer_read(tmp_path: Path, mo
         assert contents(tmp_path).keys() == {"out/t/open/f"}
 
 
-def test_a_new_follower_of_an_empty_folder_needs_the_history_to_delete(
-    fs: Run, client: Client, running: Server
-) -> None:
-    make_files(Path("out"), {"not restored yet": b"x"})
-    write(client, {"t/": b""})
-    command = command_for(running, "get", "t/", "out", "--follow", "--delete", "-v")
-    with Process(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
-        assert b"the local files are kept" in process.stdout.readline()
-        assert contents(Path("out")) == {"not restored yet": b"x"}
-        with client.transaction() as transaction:
-            transaction.write("t/not restored yet", b"x")
-            transaction.delete("t/not restored yet")
-        assert process.stdout.readline() == b"delete out/not restored yet\n"
-        process.terminate()
+def test_get_empties_its_target_if_the_history_shows_the_deletions(fs: Run, client: Client) -> None:
+    write(client, {"t/": b"", "t/done": b"x"})
+    fs("get", "t/", "out")
+    client.delete("t/done")
+    assert changes(fs("get", "t/", "out", "--delete", "--json")) == ["delete out/done"]
 
 
 def test_the_umask_applies_to_directories_of_unknown_mode(fs: Run, client: Client) -> None:

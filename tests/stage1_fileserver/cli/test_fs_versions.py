@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.cli.fs_commands.instants import parse_when
-from fileserver.client import Client, DeniedError, LockHeldError, NoSuchFileError, UnknownPastError
+from fileserver.client import Client, DataLossError, DeniedError, LockHeldError, NoSuchFileError, UnknownPastError
 from fileserver.client.session import run
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, MarkDeleted, Proposal, SetLifecycle
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
@@ -127,19 +127,23 @@ def test_rules_are_replaced_listed_and_ended(fs, ok, client):
     assert "life/ lifecycle rule 'old' removes files after 9 days" in ok("keep")
 
 
-def test_tighter_limits_are_announced(fs, client):
-    def warning(line):
-        done = fs("keep", *line.split())
-        assert (done.returncode, done.stdout) == (0, b"")
-        return done.stderr.decode()
-
+def test_only_limits_that_remove_versions_need_consent(fs, client):
     client.keep("tight/")
-    assert not warning("tight/ --days 30")  # Nothing is kept yet.
-    for content in "ab":
+    for content in "abcd":
         client.write("tight/sub/f", content)
-    assert not warning("tight/ --days 40")
-    assert "tight/ were kept for 40 days; those beyond the new limits are now removed" in warning("tight/ --days 4")
-    assert "tight/sub/ were kept for 4 days" in warning("tight/sub/ --versions 5")
+    for line in "tight/ --days 40", "tight/ --days 4", "tight/sub/ --versions 3", "tight/sub/ --versions 3":
+        done = fs("keep", *line.split())
+        assert (done.returncode, done.stderr) == (0, b"")
+    tighten = "keep", "tight/sub/", "--versions", "2"
+    done = fs(*tighten)
+    assert (done.returncode, b"removes 1 version" in done.stderr, b"--yes" in done.stderr) == (2, True, True)
+    assert b"would ask" in fs(*tighten, "--dry-run").stderr
+    with pytest.raises(DataLossError, match="removes 2 versions"):
+        client.keep("tight/sub/", versions=1)
+    assert client.rules("tight/sub/")[-1].versions == 3
+    assert fs(*tighten, "--yes").returncode == 0
+    client.keep("tight/sub/", versions=1, allow_loss=True)
+    assert client.rules("tight/sub/")[-1].versions == 1
 
 
 def test_wrong_usage_changes_nothing(fs, client):

@@ -76,16 +76,13 @@ def test_the_first_write_to_a_new_cluster_deletes_no_local_file(cluster: testing
     with paused(follower):
         erase_disk(cluster)
         write(cluster, "first")
-    assert names_with("first", follower) == {"old", "first"}
-    write(cluster, "second")
-    assert names_with("second", follower) == {"old", "first", "second"}
-    assert Path("errors").read_text().count("f/old have vanished without being deleted") == 1
+    assert_stops(follower, {"old"})
 
-    write(cluster, "old", "third")
-    names_with("third", follower)
-    with Client(cluster.servers) as client:
-        client.rename("f/old", "f/moved")
-    assert "old" not in names_with("moved", follower), "a file that has reappeared can be deleted again"
+
+def assert_stops(follower: Process, names: set[str]) -> None:
+    assert follower.wait(60) == 2
+    assert "another cluster" in Path("errors").read_text()
+    assert {path.name for path in Path("out").iterdir()} == names
 
 
 @pytest.mark.parametrize("later_writes", [1, 10], ids=["lower version", "reused versions"])
@@ -99,9 +96,16 @@ def test_a_rollback_deletes_no_local_file(cluster: testing.Cluster, follower: Pr
         replace_disk(cluster, Path("image"))
         write(cluster, *["later"] * later_writes)
     assert names_with("later", follower) == {"old", "recent", "later"}
+    assert Path("errors").read_text().count("have vanished without being deleted") == 1
+
+    write(cluster, "recent", "third")
+    names_with("third", follower)
+    with Client(cluster.servers) as client:
+        client.rename("f/recent", "f/moved")
+    assert "recent" not in names_with("moved", follower), "a file that has reappeared can be deleted again"
 
 
-def test_a_restored_cluster_is_followed(cluster: testing.Cluster, follower: Process) -> None:
+def test_a_restored_cluster_stops_the_follower(cluster: testing.Cluster, follower: Process) -> None:
     assert invoke("fs", "--servers", cluster.servers[0], "backup", "saved").returncode == 0
     write(cluster, "recent")
     names_with("recent", follower)
@@ -109,7 +113,7 @@ def test_a_restored_cluster_is_followed(cluster: testing.Cluster, follower: Proc
         erase_disk(cluster)
         assert invoke("fs", "--servers", cluster.servers[0], "restore", "saved").returncode == 0
         write(cluster, "later")
-    assert names_with("later", follower) == {"old", "later"}
+    assert_stops(follower, {"old", "recent"})
 
 
 def test_no_kind_of_removal_is_mistaken_for_a_loss(cluster: testing.Cluster, follower: Process) -> None:

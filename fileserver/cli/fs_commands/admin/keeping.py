@@ -14,7 +14,7 @@ import click
 
 from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.admin.rule_changes import (
-    confirm,
+    confirm_change,
     confirm_unlock,
     counted,
     describe_limits,
@@ -25,6 +25,7 @@ from fileserver.cli.fs_commands.admin.rule_changes import (
 )
 from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_folder
 from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import print_line
@@ -81,6 +82,7 @@ _PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove 
 @click.option("--lock", "locks", is_flag=True, help="Protect versions for --days, even from admins.")
 @click.option("--unlock", "unlocks", is_flag=True, help="Lift all protection under PREFIX. Only the operator can.")
 @click.option("--dry-run", is_flag=True, help="Only print how many versions the change would remove.")
+@YES
 @JSON
 @click.pass_obj
 def keep(
@@ -94,14 +96,16 @@ def keep(
     locks: bool,
     unlocks: bool,
     dry_run: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Set or list the retention rules that keep earlier versions.
 
     A rule covers all files whose names begin with PREFIX, unless a rule with a longer prefix applies. It completely
     replaces any previous rule for PREFIX: omitted limits are removed, and without limits, versions are kept forever.
-    Tightening a limit deletes the excess versions immediately and permanently. Only an admin of PREFIX can change its
-    rule, and a locked rule can only be lengthened. On a terminal, keep asks before it removes or protects versions.
+    Tightening a limit deletes the excess versions immediately and permanently, so keep asks first, and a script needs
+    --yes. Only an admin of PREFIX can change its rule, and a locked rule can only be lengthened. On a terminal, keep
+    also asks before it protects versions.
 
     S3 calls a retention rule versioning.
     """
@@ -126,7 +130,7 @@ def keep(
             return
         name = encode_prefix(os.fsencode(prefix))
         if unlocks:
-            _unlock(client, name, as_json=as_json)
+            _unlock(client, name, yes=yes, as_json=as_json)
             return
         if is_off:
             change = SetRule(name, int(RuleState.ENDED))
@@ -138,13 +142,13 @@ def keep(
             if dry_run:
                 print_preview(client, change, locks=locks, as_json=as_json)
             else:
-                _apply(client, change, locks=locks, as_json=as_json)
+                _apply(client, change, locks=locks, yes=yes, as_json=as_json)
         if not is_off:
             warn_unless_folder("the rule for", prefix)
 
 
-def _unlock(client: Client, prefix: bytes, *, as_json: bool) -> None:
-    confirm_unlock(prefix)
+def _unlock(client: Client, prefix: bytes, *, yes: bool, as_json: bool) -> None:
+    confirm_unlock(prefix, yes=yes)
     client.unlock(prefix)
     warn(f"versions in {shown_prefix(prefix)} are no longer protected; purge removes them for good")
     if as_json:
@@ -160,18 +164,18 @@ def _allowing_missing_rule(*, as_json: bool) -> Iterator[None]:
             print_json(changed=False)
 
 
-def _apply(client: Client, change: SetRule, *, locks: bool, as_json: bool) -> None:
+def _apply(client: Client, change: SetRule, *, locks: bool, yes: bool, as_json: bool) -> None:
     changed = True
     if change.state == RuleState.ENDED:
-        confirm(client, change)
+        confirm_change(client, change, yes=yes)
         client.stop_keeping(change.name)
     elif is_in_place(client, change, locks=locks):
         changed = False
     elif change.state == RuleState.SUSPENDED:
-        confirm(client, change)
+        confirm_change(client, change, yes=yes)
         client.leave_out(change.name)
     else:
-        set_rule(client, change, locks=locks)
+        set_rule(client, change, locks=locks, yes=yes)
     if locks:
         warn_unless_members_restricted(client)
     if as_json:

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import math
-import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 import click
 
-from fileserver.cli.common import fail, warn
+from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.admin.users import shown_prefix
+from fileserver.cli.fs_commands.confirmation import can_ask, confirm, confirm_loss
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import print_json
-from fileserver.cli.terminal import is_terminal, visible
+from fileserver.cli.terminal import visible
 from fileserver.client import Client, ClientError, DeniedError, Rule
-from fileserver.client.history.rules import list_rules, preview_rule
+from fileserver.client.history.rules import describe_loss, list_rules, preview_rule
 from fileserver.client.results import ruled
 from fileserver.client.session import run
 from fileserver.model.answers import Removals
@@ -46,6 +46,8 @@ def print_preview(client: Client, change: SetRule, *, locks: bool, as_json: bool
         print_json(prefix=change.name, removed_versions=removals.versions, removed_bytes=removals.size_bytes)
         return
     print_line(f"would remove {_describe_removals(removals)} from {shown_prefix(change.name)}")
+    if loss := run(describe_loss(client.session, change)):
+        confirm_loss(visible(loss), "Continue?", yes=False, is_dry_run=True)
     rules = run(list_rules(client.session, change.name)).rules
     if locks or any(_extends_protection(change, rule) for rule in rules):
         print_line(f"would protect {_describe_protection(change)}")
@@ -63,21 +65,15 @@ def is_in_place(client: Client, change: SetRule, *, locks: bool) -> bool:
     return False
 
 
-def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
-    """Create or replace a rule. Ask a person before anything irreversible, and warn a script afterwards."""
+def set_rule(client: Client, change: SetRule, *, locks: bool, yes: bool) -> None:
+    """Create or replace a rule. Ask before anything irreversible."""
     rules: Sequence[KeepRule] = ()
     with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
         rules = run(list_rules(client.session, change.name)).rules
-    looser = [rule for rule in _replaced_rules(rules, change.name) if _is_tighter(change, rule)]
     extends_protection = any(_extends_protection(change, rule) for rule in rules)
-    confirm(client, change, locks=locks, extends_protection=extends_protection)
+    confirm_change(client, change, yes=yes, locks=locks, extends_protection=extends_protection)
     command = LockRule(change.name, change.age_us) if locks else change
     run(client.session.call(Proposal((command,))))
-    if looser:
-        warn(
-            f"versions in {shown_prefix(change.name)} were kept {describe_limits(ruled(looser[0]))}; "
-            "those beyond the new limits are now removed for good"
-        )
     if extends_protection:
         warn(f"the rule is locked, and now protects {_describe_protection(change)}")
 
@@ -92,33 +88,38 @@ def warn_unless_members_restricted(client: Client) -> None:
             )
 
 
-def confirm(client: Client, change: SetRule, *, locks: bool = False, extends_protection: bool = False) -> None:
-    """On a terminal, ask before removing or locking versions, and exit unless the answer is yes."""
-    if not is_terminal(sys.stdin):
-        return
-    prefix = shown_prefix(change.name)
+def confirm_change(
+    client: Client, change: SetRule, *, yes: bool, locks: bool = False, extends_protection: bool = False
+) -> None:
+    """Ask before removing versions, and on a terminal also before protecting them. Exit unless the answer is yes."""
     effects = []
-    removals = run(preview_rule(client.session, change, locks=locks))
-    if removals.versions:
-        effects.append(f"This permanently removes {_describe_removals(removals)} from {prefix}.")
-    if locks or extends_protection:
+    if (locks or extends_protection) and can_ask():
+        run(preview_rule(client.session, change, locks=locks))  # Don't ask about a change that would be refused.
         effects.append(f"The lock protects {_describe_protection(change)}, even if the disks fill up.")
         effects.append("Only the operator, on a server's machine, can undo that.")
-    _ask(effects)
+    if loss := run(describe_loss(client.session, change)):
+        _tell(effects)
+        confirm_loss(visible(loss), "Continue?", yes=yes, remedy="choose looser limits")
+    elif effects:
+        _ask(effects, yes=yes)
 
 
-def confirm_unlock(prefix: bytes) -> None:
+def confirm_unlock(prefix: bytes, *, yes: bool) -> None:
     """On a terminal, ask before lifting protection, and exit unless the answer is yes."""
-    if is_terminal(sys.stdin):
+    if can_ask():
         lifted = f"This lifts every lock, retention and legal hold in {shown_prefix(prefix)}."
-        _ask([lifted, "Versions that are already past a limit or a lifecycle rule are then removed permanently."])
+        removed = "Versions that are already past a limit or a lifecycle rule are then removed permanently."
+        _ask([lifted, removed], yes=yes)
 
 
-def _ask(effects: Sequence[str]) -> None:
+def _ask(effects: Sequence[str], *, yes: bool) -> None:
+    _tell(effects)
+    confirm("Continue?", yes=yes)
+
+
+def _tell(effects: Sequence[str]) -> None:
     for effect in effects:
         click.echo(visible(effect), err=True)
-    if effects and not click.confirm("Continue?", err=True):
-        fail("nothing was changed")
 
 
 def _describe_removals(removals: Removals) -> str:
@@ -128,20 +129,6 @@ def _describe_removals(removals: Removals) -> str:
 def _describe_protection(change: SetRule) -> str:
     rule = ruled(KeepRule(change.name, RuleState.KEEPING, change.age_us))
     return f"replaced and deleted versions in {shown_prefix(change.name)} {describe_limits(rule)}"
-
-
-def _replaced_rules(rules: Sequence[KeepRule], prefix: bytes) -> Iterator[KeepRule]:
-    """Yield the rules whose limits a new rule for a prefix replaces, unless that prefix is known to hold nothing."""
-    for rule in sorted((rule for rule in rules if prefix.startswith(rule.prefix)), reverse=True):
-        if rule.prefix == prefix and not rule.kept_versions:
-            return
-        yield rule
-        if rule.state is not RuleState.ENDED:
-            return
-
-
-def _is_tighter(new: SetRule, old: KeepRule) -> bool:
-    return 0 < new.age_us < (old.age_us or math.inf) or 0 < new.versions < (old.versions or math.inf)
 
 
 def _extends_protection(new: SetRule, old: KeepRule) -> bool:

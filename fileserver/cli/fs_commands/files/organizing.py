@@ -16,6 +16,7 @@ import click
 
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
@@ -23,15 +24,14 @@ from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
-from fileserver.client.history.databases import explain_leftover_journal, find_journals
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
+from fileserver.client.selection.journals import check_within_cluster, journals_among, journals_around
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
-from fileserver.model.sqlite_files import database_of, journals_of
 
 _TRANSACTION_FILES: Final = 500
 """The files in one transaction."""
@@ -79,16 +79,17 @@ With several sources, TARGET is a folder, and each source keeps its name inside 
 @_TARGET
 @_REPLACE
 @_DRY_RUN
+@YES
 @_JSON
 @click.pass_obj
-def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, dry_run: bool, as_json: bool) -> None:
+def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, dry_run: bool, as_json: bool) -> None:
     """Move or rename files and folders.
 
     Files keep their dates, attributes and expiry, and overwrite existing files. A folder of up to 5,000 files moves
     atomically, and a larger one in batches.
 
     Retention rules, quotas, permissions and bucket settings don't move with a folder. mv names those that it leaves
-    behind, and on a terminal asks first.
+    behind, and on a terminal asks first. A script needs --yes only to take a folder out of its protection.
     """
     refuse_local_target(cluster, sources, target)
     with cluster.connected() as client:
@@ -97,11 +98,11 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, dry_run: boo
         leaving = {name for each in selections for name in each.names}
         staying = _names_near_targets(client, selections) - leaving
         _check_clashes(selections, staying)
+        _check_databases(client, selections, staying, moves=True)
         if folders := [(each.prefix, each.target) for each in selections if each.is_folder]:
             from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only folders need these imports
 
-            left_behind.announce_left_behind(client, folders, is_dry_run=dry_run)
-        _warn_of_journals(client, selections, staying, leaving)
+            left_behind.confirm_left_behind(client, folders, yes=yes, is_dry_run=dry_run)
         job.run(selections)
 
 
@@ -127,7 +128,7 @@ def cp(
         selections = _aimed(client, job.select(sources, *_finders(recursive)), sources, target)
         staying = _names_near_targets(client, selections)
         _check_clashes(selections, staying)
-        _warn_of_journals(client, selections, staying)
+        _check_databases(client, selections, staying, moves=False)
         job.run(selections)
 
 
@@ -293,15 +294,12 @@ def _check_clashes(selections: Sequence[_Selection], staying: Set[bytes]) -> Non
         fail(f"{obstacle.removesuffix('/')} is {what}: choose another name, or first delete {loss} with {command}")
 
 
-def _warn_of_journals(
-    client: Client, selections: Sequence[_Selection], staying: Set[bytes], leaving: Set[bytes] = frozenset()
-) -> None:
-    """Name the SQLite journals that stay next to new files. Those of single files aren't listed in ``staying``."""
-    new_names = {new for each in selections for _, new in each.pairs()}
-    candidates = {name for name in staying if database_of(name) in new_names}
-    candidates.update(journal for each in selections if not each.is_folder for journal in journals_of(each.target))
-    for journal in run(find_journals(client.session, candidates - new_names - leaving)):
-        warn(shown(explain_leftover_journal(journal), sys.stderr))
+def _check_databases(client: Client, selections: Sequence[_Selection], staying: Set[bytes], *, moves: bool) -> None:
+    """Raise SplitDatabaseError if a SQLite database would be separated from its journal."""
+    targets = {name: new for each in selections for name, new in each.pairs()}
+    single_files = [name for each in selections if not each.is_folder for name in (each.prefix, each.target)]
+    journals = journals_among((*targets, *staying)) | journals_around(single_files)
+    run(check_within_cluster(client.session, targets, journals, moves=moves))
 
 
 # Making the changes

@@ -9,6 +9,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from fileserver.cli.fs_commands.completion import complete_path
+from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
@@ -17,6 +18,7 @@ _OPTIONS: Final = (
     with_patterns,
     click.option("--force", "is_forced", is_flag=True, help="Transfer unchanged files too."),
     click.option("--delete", "deletes", is_flag=True, help="Also delete files that don't exist in the source."),
+    YES,
     click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them."),
     click.option("-v", "--verbose", "is_verbose", is_flag=True, help="List the changes."),
     click.option("--json", "as_json", is_flag=True, help="Print each change, failure and summary as a line of JSON."),
@@ -49,6 +51,9 @@ def put(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
     Unchanged files are skipped, so an interrupted upload resumes when you run it again. Modification times,
     permissions, symbolic links and empty directories are kept. Devices, pipes and names that aren't UTF-8 are reported,
     and the exit status is then 5.
+
+    If the source has no files, --delete asks before it empties the target; a script needs --yes. Separating a SQLite
+    database from its journal is refused with status 3.
     """
     from fileserver.cli.fs_commands.files import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
 
@@ -73,6 +78,9 @@ def get(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
 
     Unchanged files are skipped, and the others are replaced atomically and flushed to disk. Nothing outside LOCAL is
     written or deleted. Paths that can't exist locally are reported, and the exit status is then 5.
+
+    If the source has no files, --delete asks before it empties the target; a script needs --yes. Separating a SQLite
+    database from its journal is refused with status 3.
     """
     from fileserver.cli.fs_commands.files import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import sys
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TextIO
 
 from fileserver.cli.common import discard_output, explain
+from fileserver.cli.fs_commands.confirmation import confirm_loss
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client.sync.report import Action
 
@@ -22,7 +23,9 @@ _COUNTS: Final = ("transferred", "bytes", "unchanged", "deleted", "failed")
 class PrintedReport:
     """A `Report` for people or, as JSON, for programs."""
 
-    def __init__(self, *, lists: bool, as_json: bool) -> None:
+    def __init__(self, *, lists: bool, as_json: bool, yes: bool = False, is_dry_run: bool = False) -> None:
+        self._yes: Final = yes
+        self._is_dry_run: Final = is_dry_run
         self.counts: Final = Counter[str]()
         self.paths_of: Callable[[bytes], tuple[bytes, bytes]] = lambda path: (path, path)
         """Returns the whole paths of source and target for a relative one."""
@@ -92,6 +95,12 @@ class PrintedReport:
     def warn(self, text: str) -> None:
         """Print a line on standard error."""
         self._print(text, sys.stderr)
+
+    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
+        """Ask, and exit unless the user accepts the loss."""
+        question = "Delete it?" if len(paths) == 1 else "Delete them?"
+        remedy = "check that the source is the right one, and is mounted or restored"
+        confirm_loss(one_line(loss, sys.stderr), question, yes=self._yes, is_dry_run=self._is_dry_run, remedy=remedy)
 
     def summarize(self, *, is_dry_run: bool) -> None:
         """Print the counts."""

@@ -5,10 +5,12 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from datetime import datetime
 from functools import partial
+from itertools import product
 from types import FrameType
 from typing import Final
 
@@ -45,6 +47,7 @@ class Options(Rules):
     patterns: Sequence[str | IgnoreFile]
     is_verbose: bool
     as_json: bool
+    yes: bool = False
     follows: bool = False
     command: str | None = None
     at: int | datetime | None = None
@@ -64,10 +67,17 @@ def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
                 f"{command_line('put', *sources, target, 'FOLDER/')}, or end the target with /"
             )
         refuse_local_target(cluster, sources, target)
+    prepared: deque[Put] = deque()
+
+    async def prepare(transfer: Transfer) -> None:
+        prepared.append(Put(transfer))
+        await prepared[-1].prepare()
+
     run.start(
         cluster,
         lambda client: transfers_to_put(client, found, path, run.report, run.options, are_several=len(sources) > 1),
-        lambda transfer: Put(transfer).run(),
+        prepare,
+        lambda _: prepared.popleft().run(),
     )
 
 
@@ -208,7 +218,12 @@ class _Run:
     """One run of either command."""
 
     def __init__(self, options: Options, *, is_put: bool) -> None:
-        self.report: Final = PrintedReport(lists=options.is_verbose or options.is_dry_run, as_json=options.as_json)
+        self.report: Final = PrintedReport(
+            lists=options.is_verbose or options.is_dry_run,
+            as_json=options.as_json,
+            yes=options.yes,
+            is_dry_run=options.is_dry_run,
+        )
         self.tidy: Callable[[], None] = lambda: None
         """Cleans up before a signal ends the program."""
         self.has_failed = False
@@ -225,9 +240,9 @@ class _Run:
         self,
         cluster: ClusterAccess,
         plan: Callable[[Remote], Awaitable[list[Transfer]]],
-        copy: Callable[[Transfer], Awaitable[None]],
+        *phases: Callable[[Transfer], Awaitable[None]],
     ) -> None:
-        """Connect, copy, and end the program."""
+        """Connect, take all transfers through one phase after the other, and end the program."""
         cluster.follow_rotations(waits=self.options.follows)
         options = cluster.client_options()
 
@@ -244,7 +259,7 @@ class _Run:
                         transfers = await connect_and_plan(stack)
                 except UsageError as error:
                     raise click.UsageError(str(error)) from None
-                return await self._copy_all(transfers, copy)
+                return await self._copy_all(transfers, phases)
 
         with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()):
             status, message = anyio.run(main)
@@ -255,15 +270,15 @@ class _Run:
         sys.exit(status)
 
     async def _copy_all(
-        self, transfers: list[Transfer], copy: Callable[[Transfer], Awaitable[None]]
+        self, transfers: list[Transfer], phases: Sequence[Callable[[Transfer], Awaitable[None]]]
     ) -> tuple[Exit, str]:
         """Return the exit status, and the last line if there is one."""
         counts = self.report.counts
-        for transfer in transfers:
+        for phase, transfer in product(phases, transfers):
             self.report.paths_of = partial(transfer.whole_paths, is_put=self._is_put)
             try:
                 with closing(transfer.directory):
-                    await copy(transfer)
+                    await phase(transfer)
             except OSError as error:
                 status = Exit.PARTLY_DONE if self._has_changed() else Exit.UNUSABLE
                 return status, f"{os.fsdecode(transfer.directory.path)}: {reason_for(error)}"

@@ -13,6 +13,7 @@ import { askToReplace, pathField } from "./questions.js";
 
 const LIST_AFTER_MS = 200;
 const FOLDERS_MAX = 500;
+const JOURNAL_SUFFIXES = ["-wal", "-journal"];
 
 /** Ask for a new name for a file or folder, and rename it. Return its new path, or null if it kept the old one. */
 export async function rename(page, entry) {
@@ -71,6 +72,21 @@ function whyImpossible({ rights }, { path, isFolder, to }) {
   return whyInvalidPath(to) ?? rights.whyDenied(to);
 }
 
+/** Group each file with those that are named like its SQLite journals. The server refuses to move them separately. */
+function withJournals(moves) {
+  const files = new Map(moves.filter(({ isFolder }) => !isFolder).map((each) => [each.path, each]));
+  const journalsOf = ({ path }) => JOURNAL_SUFFIXES.map((suffix) => files.get(path + suffix)).filter(Boolean);
+  const journals = new Set(moves.flatMap(journalsOf));
+  const groupOf = (each) => [each, ...journalsOf(each).flatMap(groupOf)];
+  return moves.filter((each) => !journals.has(each)).map(groupOf);
+}
+
+/** Return the journals, at the source and the target, that a group's move would leave where they are. */
+function otherJournals([database, ...journals]) {
+  const suffixes = JOURNAL_SUFFIXES.filter((suffix) => !journals.some(({ path }) => path === database.path + suffix));
+  return suffixes.flatMap((suffix) => [database.path + suffix, database.to + suffix]);
+}
+
 /** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */
 async function execute(page, moves, describe) {
   if (!(await attempt(() => confirmLeavingSettings(page.files, moves)))) return false;
@@ -80,9 +96,20 @@ async function execute(page, moves, describe) {
     periods.unshift(version === null ? null : periodOf(version, [each.path, each.to]));
     follow(page, each);
   };
-  const { done, left } = await forEach(moves, "Moved", (each) => moveOne(each, false));
-  const isReplacing = left.length > 0 && (await askToReplace(left.map(({ to }) => to))) === "replace";
-  if (isReplacing) done.push(...(await forEach(left, "Moved", (each) => moveOne(each, true))).done);
+  const moveGroup = async (group, canReplace) => {
+    const version = group.length > 1 ? await page.files.moveTogether(group, otherJournals(group), canReplace) : null;
+    if (version === null) {
+      for (const each of group) await moveOne(each, canReplace);
+      return;
+    }
+    const paths = group.flatMap(({ path, to }) => [path, to]);
+    periods.unshift(periodOf(version, paths));
+    for (const each of group) follow(page, each);
+  };
+  const { done: doneGroups, left } = await forEach(withJournals(moves), "Moved", (group) => moveGroup(group, false));
+  const isReplacing = left.length > 0 && (await askToReplace(left.flat().map(({ to }) => to))) === "replace";
+  if (isReplacing) doneGroups.push(...(await forEach(left, "Moved", (group) => moveGroup(group, true))).done);
+  const done = doneGroups.flat();
   if (done.length === 0) return false;
   const report = (total) => {
     const isBack = ({ path, to }) => !total.skipped.some((each) => each.startsWith(to) || each.startsWith(path));

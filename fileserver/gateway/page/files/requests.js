@@ -200,6 +200,9 @@ export class Files {
       method: "MOVE",
       headers: { ...this.clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
       accept: [404, 412],
+    }).catch((error) => {
+      // Here, 409 is a refusal to split a database, which permission to replace files wouldn't resolve.
+      throw error.status === 409 ? new Error(error.message) : error;
     });
     if (answer.ok && witness === undefined) return versionOf(answer);
     if (answer.ok) {
@@ -210,6 +213,30 @@ export class Files {
     const [source, target] = await Promise.all([this.exists(from), this.exists(to)]);
     if (source) throw new Conflict(versionOf(answer));
     if (!target) throw new Error(`${from} no longer exists.`);
+    return null;
+  }
+
+  /**
+   * Move files in one transaction, and return its version; null if one of the paths that must be `absent` exists.
+   *
+   * @throws {Conflict} something has one of the new paths already
+   */
+  async moveTogether(moves, absent, canReplace) {
+    const targets = canReplace ? [] : moves.map(({ to }) => to);
+    const steps = [
+      ...[...targets, ...absent].map((path) => ({ do: "check", path, version: 0 })),
+      ...moves.map(({ path, to }) => ({ do: "rename", path, to })),
+    ];
+    const { ok, body } = await this.#servers.request("transaction", {
+      method: "POST",
+      headers: this.clientName(),
+      body: JSON.stringify({ steps }),
+      as: "json",
+      accept: [412],
+    });
+    if (ok) return body.version;
+    const { path, version } = JSON.parse(body);
+    if (targets.includes(path)) throw new Conflict(version);
     return null;
   }
 

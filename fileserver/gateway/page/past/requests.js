@@ -97,8 +97,9 @@ export class Kept {
   }
 
   /** Add or replace a rule. Null is no limit. */
-  async setRule(prefix, { days, versions }, locks) {
-    await this.#change("PUT", `rules${queryOf({ prefix, days, versions, lock: locks ? "true" : null })}`);
+  async setRule(prefix, { days, versions }, locks, allowsLoss = false) {
+    const flags = { lock: locks ? "true" : null, allow_loss: allowsLoss ? "true" : null };
+    await this.#change("PUT", `rules${queryOf({ prefix, days, versions, ...flags })}`);
   }
 
   /** Return how many kept versions new limits would remove now; null if the server is too old to tell. */

@@ -51,11 +51,11 @@ function describeLimits(rule) {
   return age + number;
 }
 
-/** Return whether to set new limits. Ask first if they can remove what is already kept. */
+/** Return whether the user accepts that new limits remove what is already kept; null if there is nothing to ask. */
 async function confirmLimits(kept, folder, limits, { rule, own }) {
   const isTighter = (old) => ["days", "versions"].some((key) => (limits[key] ?? Infinity) < (old[key] ?? Infinity));
   const looser = [own, rule].find((old) => old && isTighter(old));
-  if (!looser || own?.kept_versions === 0) return true;
+  if (!looser || own?.kept_versions === 0) return null;
   const count = await kept.countRemovals(folder, limits);
   const removed = count === null ? "those beyond the new limits" : plural(count, "kept version");
   const change = `Versions were kept ${describeLimits(looser)}, and will be kept ${describeLimits(limits)}.`;
@@ -132,10 +132,11 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     }
     // Another admin may have lengthened or protected the rule while the dialog was open.
     const current = await loadRules({ kept }, folder);
-    if (!(await confirmLimits(kept, folder, limits, current))) return;
+    const acceptsLoss = await confirmLimits(kept, folder, limits, current);
+    if (acceptsLoss === false) return;
     const extendsLock = current.own?.locked && (limits.days ?? Infinity) > (current.own.days ?? Infinity);
     if ((locks() || extendsLock) && !(await confirmProtection(cluster, limits))) return;
-    await kept.setRule(folder, limits, locks());
+    await kept.setRule(folder, limits, locks(), acceptsLoss);
     notify(`Versioning keeps versions ${describeLimits(limits)}`);
   });
 }

@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.selection.journals import check_prefix
 from fileserver.client.session import files_in
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, author, checked_name, may_overwrite, parameters
@@ -33,7 +34,9 @@ async def move(request: Request, upstream: Upstream, folder: Name, target: Name)
     except VersionError:
         if not overwrites:
             raise Problem(HTTPStatus.PRECONDITION_FAILED, "the destination exists, and Overwrite is F") from None
-    return await _rename(upstream, RenameAll(folder, target), HTTPStatus.NO_CONTENT)
+    merge = RenameAll(folder, target)
+    await check_prefix(upstream, merge)
+    return await _rename(upstream, merge, HTTPStatus.NO_CONTENT)
 
 
 async def _rename(upstream: Upstream, command: RenameAll, status: HTTPStatus) -> Response:

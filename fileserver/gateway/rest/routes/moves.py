@@ -6,6 +6,7 @@ from http import HTTPStatus
 from urllib.parse import quote
 
 from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.selection.journals import check_file, guards_for
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
 from fileserver.gateway.rest.idempotency import announce
@@ -59,12 +60,16 @@ async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy
     """Look at both files, and execute the command in a transaction that checks what was seen."""
     overwrites = may_overwrite(request)
     shape = Shape.RENAMED if isinstance(command, Rename) else Shape.VERSION
+    guards = guards_for(command)
     while True:
         _, required = await look(request, upstream, command.name, may_create=False)
         existed = await upstream.lookup(command.target) is not None
         if existed and not overwrites:
             raise Problem(HTTPStatus.PRECONDITION_FAILED, "the destination exists, and Overwrite is F")
+        if not guards:
+            await check_file(upstream, command)
         checks = (
+            *guards,
             Check(command.name, ANY_VERSION if required is None else required),
             Check(command.target, ANY_VERSION if existed else 0),
         )
@@ -72,4 +77,5 @@ async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy
         try:
             return outcome.response(await upstream.change(*checks, command))
         except (VersionError, NoSuchFileError):
-            continue  # Another client was faster. Looking again tells which condition fails, if any.
+            # Another client was faster, or there is a journal. Looking again tells which condition fails, if any.
+            guards = []

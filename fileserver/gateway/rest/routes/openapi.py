@@ -439,7 +439,7 @@ def _transfer(summary: str, *headers: str) -> Json:
         "204": _empty("The destination existed.", *headers),
     }
     parameters = ("Destination", "Overwrite", *_CONDITIONS, "Client-Name")
-    return _change(summary, responses, "404", "412", "504", "507", parameters=parameters)
+    return _change(summary, responses, "404", "409", "412", "504", "507", parameters=parameters)
 
 
 def _probe(summary: str, content: Json) -> Json:
@@ -655,7 +655,7 @@ _OPERATIONS: Final[Json] = {
         "Add or replace a rule",
         {"200": _ok("The result of a dry run.", _json(_REMOVALS)), "204": _empty("Set.")},
         *("409", "504"),
-        parameters=("rule_prefix", "days", "versions", "lock", "dry_run"),
+        parameters=("rule_prefix", "days", "versions", "lock", "dry_run", "allow_loss"),
     ),
     "DELETE /rules endRule": _operation(
         "End a rule; its versions stay", {"204": _empty("Ended.")}, "404", "409", "504", parameters=("rule_prefix",)
@@ -767,9 +767,9 @@ _DETAILS: Final = {
     "deleteFile": "A conditional request returns the file's mode in File-Mode.",
     "moveFile": (
         "Conditions apply to the source, which must then be a file. A folder is merged into an existing one, where it "
-        "replaces the files of the same name."
+        "replaces the files of the same name. 409 means that a SQLite database would be separated from its journal."
     ),
-    "copyFile": "Conditions apply to the source. The copy never expires.",
+    "copyFile": "Conditions apply to the source. The copy never expires. 409 is as for MOVE.",
     "runTransaction": (
         "Each step sees the effects of earlier ones, and paths aren't percent-encoded. `check` needs `version`, "
         "`touch` needs `expires_in`, `rename` and `copy` need `to`, which they create or replace, and `write`, "

@@ -66,7 +66,7 @@ async def _is_admin(upstream: Upstream, prefix: Name) -> bool:
 
 async def set_rule(request: Request, upstream: Upstream) -> Response:
     """Add or replace a rule. A limit that is left out doesn't apply."""
-    given = parameters(request, "prefix", "days", "versions", "lock", "dry_run")
+    given = parameters(request, "prefix", "days", "versions", "lock", "dry_run", "allow_loss")
     versions = number(given, "versions") or 0
     if versions > VERSIONS_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
@@ -77,6 +77,8 @@ async def set_rule(request: Request, upstream: Upstream) -> Response:
     if flag(given, "dry_run"):
         removals = await client_rules.preview_rule(upstream, rule, locks=locks)
         return json_response({"removed_versions": removals.versions, "removed_bytes": removals.size_bytes}, "no-store")
+    if not flag(given, "allow_loss"):
+        await client_rules.refuse_removals(upstream, rule)
     command = LockRule(rule.name, rule.age_us) if locks else rule
     return await _change(request, upstream, command)
 

@@ -112,7 +112,7 @@ class UpdatingProgram(Program):
         load = self._environment.load
         kept = self._environment.consistency.model.kept
         if load.keepers and kept.unknown(intent.name, is_prefix=True) is None:
-            await self._client.keep(intent.name, versions=20)
+            await self._client.keep(intent.name, versions=20, allow_loss=True)
         # With an exclusion, the client changes the files itself. The model can't predict which large files the
         # servers would take for equal.
         compares = load.has_large_state or self._rng.random() < 0.5

@@ -223,22 +223,22 @@ def test_only_folders_leave_settings_behind(site):
     assert [site.ask("GET", f"/left-behind?{query}").status for query in ("", "from=a/", "from=a&to=b/")] == [400] * 3
 
 
-def test_mv_warns_in_a_script_and_asks_on_a_terminal(site):
+def test_mv_asks_before_a_folder_loses_its_protection(site):
     fs = site.fs
     for name in ("backups/a/1", "backups/b/1", "backups/c/1", "backups/d/1", "backups/file"):
         site.root.write(name, b"")
 
     status, shown = typed(b"\n", *fs("root"), "mv", "backups/a/", "moved/a/")
-    assert (status, LOCKED in shown, "nothing was moved" in shown) == (2, True, True)
+    assert (status, LOCKED in shown, "nothing was changed" in shown) == (2, True, True)
     status, shown = typed(b"", *fs("root"), "mv", "--dry-run", "backups/a/", "moved/a/")
     assert (status, LOCKED in shown) == (0, True)
     assert site.root.exists("backups/a/1")
     assert typed(b"y\n", *fs("root"), "mv", "backups/a/", "moved/a/")[0] == 0
     assert typed(b"", *fs("root"), "mv", "backups/d/", "backups/e/") == (0, "")
 
-    done = invoke(*fs("writer"), "mv", "--json", "backups/b/", "backups/c/", "backups/file", "moved/")
+    done = invoke(*fs("writer"), "mv", "--yes", "--json", "backups/b/", "backups/c/", "backups/file", "moved/")
     assert (done.returncode, len([*map(json.loads, done.stdout.splitlines())])) == (0, 3)
-    assert done.stderr.decode().splitlines()[1:] == [f"  {LOCKED}", "  and possibly others that only an admin can see"]
+    assert done.stderr.decode().splitlines()[1:3] == [f"  {LOCKED}", "  and possibly others that only an admin can see"]
     assert [each.path for each in site.root.list("moved/")] == ["moved/a/1", "moved/b/1", "moved/c/1", "moved/file"]
 
 
@@ -249,5 +249,15 @@ def test_mv_asks_no_script_that_was_started_on_a_terminal(site):
     with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
         keys.write(b"n\n")  # A question gets this answer, instead of blocking the test.
         done = subprocess.run(command, stdin=stdin, capture_output=True, text=True, check=False)
-    assert (done.returncode, LOCKED in done.stderr) == (0, True)
-    assert site.root.exists("scripted/1")
+    assert (done.returncode, LOCKED in done.stderr) == (2, True)
+    assert "--yes" in done.stderr
+    assert site.root.exists("backups/script/1")
+
+
+def test_a_script_swaps_folders_under_a_rule_that_protects_nothing(site):
+    site.root.keep("live/", days=30)
+    for name in ("live/1", "next/1"):
+        site.root.write(name, name)
+    for source, target in ("live/", "previous/"), ("next/", "live/"):
+        assert invoke(*site.fs("root"), "mv", source, target).returncode == 0
+    assert site.root.read("live/1").content == b"next/1"

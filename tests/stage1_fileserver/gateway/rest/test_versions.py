@@ -214,6 +214,28 @@ def test_others_are_answered_while_patterns_are_matched(web: Web, folder: str, m
     assert (statuses, web.paths(folder)) == ({200}, ["a", "x/a/y.tmp"])
 
 
+def test_a_rule_removes_versions_only_with_allow_loss(web: Web) -> None:
+    web("PUT", "/rules?prefix=tightened/")
+    for _ in range(3):
+        put(web, "tightened/f")
+    refusal = web("PUT", "/rules?prefix=tightened/&versions=1")
+    assert (refusal.status, refusal.json["would_lose"]) == (400, ["tightened/"])
+    assert web("PUT", "/rules?prefix=tightened/&versions=1&allow_loss=true").status == 204
+
+
+def test_move_and_copy_keep_a_database_with_its_journal(web: Web) -> None:
+    for name, content in ("a/db", b"SQLite format 3\0"), ("a/db-wal", b"log"), ("b/db", b"1"), ("b/db-wal", b""):
+        web("PUT", f"/files/split/{name}", content)
+    web("PUT", "/files/split/c/db", b"2")
+
+    def status(method: str, source: str, target: str, **headers: str) -> int:
+        return web(method, f"/files/split/{source}", Destination=f"/files/split/{target}", **headers).status
+
+    assert status("MOVE", "a/db", "x") == status("COPY", "a/db-wal", "x") == status("COPY", "b/db", "a/db") == 409
+    assert status("MOVE", "c/", "a/") == status("MOVE", "a/db", "x", **{"Idempotency-Key": "split"}) == 409
+    assert status("MOVE", "b/db", "x", **{"Idempotency-Key": "whole"}) == status("MOVE", "a/", "d/") == 201
+
+
 @pytest.mark.parametrize("option", ["skip_unknown", "exclude"])
 def test_unknown_files_are_named_and_can_be_left_alone(web: Web, option: str) -> None:
     web("PUT", f"/rules?prefix={option}/&versions=1")

@@ -1,0 +1,71 @@
+"""What ``put`` and ``get`` check before they change anything: empty sources, and SQLite's journals."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+
+from fileserver.client.selection.journals import Side, journals_among, journals_around, read_heads
+from fileserver.client.selection.paths import as_folder, is_directory
+from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.model.keeping.kept import At
+from fileserver.model.names import name_of, path_of
+from fileserver.model.sqlite_files import MAGIC_BYTES
+
+
+def emptied_roots(
+    transfer: Transfer, sources: Iterable[bytes], extra: Iterable[bytes]
+) -> Iterator[tuple[bytes, list[bytes]]]:
+    """Yield each root whose source has no files, with the files that ``--delete`` would remove from its target."""
+    filled = {transfer.root_of(path) for path in sources if not is_directory(path)}
+    for root in sorted(transfer.roots.keys() - filled):
+        lost = sorted(path for path in extra if not is_directory(path) and transfer.root_of(path) == root)
+        if lost:
+            yield root, lost
+
+
+def confirm_emptying(transfer: Transfer, root: bytes, lost: Collection[bytes], *, is_put: bool) -> None:
+    """Return only if the user accepts that an empty source empties its target."""
+
+    def shown(path: bytes) -> list[str]:
+        return [each.decode(errors="backslashreplace") for each in transfer.whole_paths(path, is_put=is_put)]
+
+    source, target = shown(root)
+    paths = [shown(path)[1] for path in lost]
+    files = "1 file" if len(paths) == 1 else f"{len(paths):,} files"
+    loss = f"{source or 'the cluster'} has no files, so this deletes {files} from {target}, such as {paths[0]}"
+    transfer.report.confirm_loss(loss, paths)
+
+
+def local_side(transfer: Transfer, scanned: Iterable[bytes]) -> Side:
+    """Return the directory, by relative paths. ``scanned`` includes what is excluded."""
+    directory = transfer.directory
+
+    async def heads(paths: Collection[bytes]) -> dict[bytes, bytes]:
+        found = {}
+        for path in paths:
+            with suppress(OSError):
+                file = directory.find(path)
+                if file is not None and stat.S_ISREG(file.mode):
+                    # A journal that can't be read still isn't empty.
+                    found[path] = directory.head_of(path, MAGIC_BYTES) or bytes(min(file.size_bytes, 1))
+        return found
+
+    single_files = [root for root in transfer.roots if not is_directory(root)]
+    journals = journals_among(scanned) | journals_around(single_files)
+    return Side(journals, heads, lambda path: as_folder(directory.path) + path)
+
+
+def remote_side(transfer: Transfer, remote: RemoteTree) -> Side:
+    """Return the cluster, by whole paths."""
+    instant = transfer.client.shown_instant
+    at = None if instant is None else At(instant.version)
+
+    async def heads(paths: Collection[bytes]) -> dict[bytes, bytes]:
+        found = await read_heads(transfer.client.session, [*map(name_of, paths)], at)
+        return {path_of(name): head for name, head in found.items()}
+
+    listed = map(transfer.remote_path, remote.files.keys() | remote.excluded.keys())
+    single_files = [path for root, path in transfer.roots.items() if not is_directory(root)]
+    return Side(journals_among(listed) | journals_around(single_files), heads, lambda path: path)
