@@ -231,6 +231,7 @@ class World:
         ends = (str(self.source), "t") if is_put else ("t", str(self.target))
         flags = {
             "--delete": sync.deletes,
+            "--yes": sync.deletes,  # The source may be empty.
             "--exclude=x y": sync.excludes,
             "--force": sync.is_forced,
             "--all-links": sync.allows_all_links and not is_put,

@@ -391,7 +391,7 @@ NEEDS_UPGRADE = UPGRADING.replace(b"try again", b"start server 3 with release 0.
 async def test_a_server_that_is_behind_the_upgrade_is_asked_again(clock: Clock, refusals: list[bytes]) -> None:
     async with scripted(Script(*refusals, b"OK 8\r\n")) as addresses:
         with Client(addresses) as client:
-            assert await in_thread(lambda: client.rename("a", "b")) == 8
+            assert await in_thread(lambda: client.truncate("a", 0)) == 8
 
 
 async def test_a_lower_limit_does_not_settle_an_attempt_through_another_server(clock: Clock) -> None:
@@ -413,4 +413,4 @@ async def test_a_lost_reply_does_not_delay_the_refusal_of_content_over_the_limit
 async def test_a_change_that_needs_an_upgrade_is_refused_at_once(clock: Clock) -> None:
     async with scripted(Script(NEEDS_UPGRADE)) as addresses:
         with Client(addresses) as client, pytest.raises(library.BadRequestError, match="start server 3"):
-            await in_thread(lambda: client.rename("a", "b"))
+            await in_thread(lambda: client.truncate("a", 0))

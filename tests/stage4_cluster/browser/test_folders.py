@@ -157,6 +157,23 @@ def test_renaming_asks_before_it_replaces_a_file(cluster: ProcessCluster, visit:
     assert tree(cluster, "rename/") == {"b.txt": "rename/a.txt"}
 
 
+def test_a_database_moves_only_with_its_journal(cluster: ProcessCluster, visit: Visit) -> None:
+    http(cluster, "PUT", target("sqlite/db"), b"SQLite format 3\0")
+    put(cluster, "sqlite/db-wal")
+    page = visit("#/files/sqlite/", expected=("409",))
+    expect(names(page)).to_have_count(2)
+    page.get_by_role("grid").press("F2")
+    page.keyboard.type("other")
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("this would separate the SQLite database sqlite/db from its journal")).to_be_visible()
+    page.get_by_role("grid").press("Control+a")
+    button(page, "Move").click()
+    page.get_by_label("To the folder").fill("sqlite/to")
+    button(page.get_by_role("dialog"), "Move").click()
+    expect(page.get_by_text("Moved 2 items to sqlite/to/")).to_be_visible()
+    assert list(tree(cluster, "sqlite/")) == ["to/db", "to/db-wal"]
+
+
 @pytest.mark.slow
 def test_a_selection_is_moved_and_moved_back(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "move/a/1", "move/a/empty/", "move/a2/1", "move/to/here/", "move/x", "move/y")

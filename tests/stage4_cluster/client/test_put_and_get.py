@@ -165,7 +165,7 @@ def test_follow_polls_a_cluster_without_a_history() -> None:
 
 
 @pytest.mark.parametrize("has_bucket", [False, True])
-def test_follow_keeps_the_files_while_a_new_cluster_waits_for_its_restore(has_bucket: bool) -> None:
+def test_follow_stops_at_a_new_cluster_that_waits_for_its_restore(has_bucket: bool) -> None:
     with testing.cluster() as cluster, Client(cluster.servers) as client:
         change_both(client, "f/", 0)
         with following(cluster, "f/", stderr=subprocess.PIPE) as process:
@@ -180,10 +180,9 @@ def test_follow_keeps_the_files_while_a_new_cluster_waits_for_its_restore(has_bu
                     client.write("f/", b"")
             finally:
                 process.send_signal(SIGCONT)
-            assert any(b"the local files are kept; waiting" in line for line in process.stderr)
+            assert any(b"lead to another cluster" in line for line in process.stderr)
+            assert process.wait() == 2
             assert contents(Path("out")) == {"a": b"0\n", "b": b"0\n"}
-            change_both(client, "f/", 1)
-            assert await_seen(process, 1) == ["0 0", "1 1"]
 
 
 def test_put_repairs_content_that_the_cluster_has_lost() -> None:
