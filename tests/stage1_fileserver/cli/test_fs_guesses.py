@@ -23,7 +23,8 @@ pytestmark = pytest.mark.full
 )
 def test_a_guess_fails_and_names_the_right_command(fs, guess, meant):
     done = fs(*guess.split())
-    assert (done.returncode, done.stdout) == (2, b"")
+    lacks_source = guess.startswith("restore")
+    assert (done.returncode, done.stdout) == (1 if lacks_source else 2, b"")
     assert meant in done.stderr.decode()
 
 
