@@ -58,7 +58,7 @@ class Saved:
     fetched_bytes: int
     cluster: SourceCluster
     is_latest_stale: bool
-    """Whether ``latest`` should lead to this backup, but is still an earlier one."""
+    """Whether there was a ``latest``, and it couldn't be moved to this backup."""
 
 
 class _Member(NamedTuple):
@@ -255,8 +255,9 @@ class Series:
         if self._awaits_restore(path):
             self._warn(f"warning: {self._directory / LATEST} wasn't moved, because the cluster is new and has no files")
         else:
+            had_latest = os.path.lexists(self._directory / LATEST)  # Some file systems can't have one at all.
             self._point_to(path)
-            is_latest_stale = summary_of(self._directory / LATEST) not in (None, summary_of(path))
+            is_latest_stale = had_latest and summary_of(self._directory / LATEST) != summary_of(path)
         saved = Saved(path, dump, writer.fetched_bytes, cluster, is_latest_stale)
         self._name_others(saved)
         if writer.copied:

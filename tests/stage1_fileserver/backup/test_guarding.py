@@ -171,6 +171,18 @@ def test_an_optional_step_never_fails_the_job(client, tmp_path, monkeypatch, ste
     assert check(saved.path).files == 2
 
 
+def test_the_status_says_if_latest_was_lost_or_is_in_the_way(tmp_path, monkeypatch):
+    with standalone_server() as address:
+        job = "fs", "--servers", str(address), "backup", "--into", str(tmp_path)
+        assert invoke(*job).returncode == 0
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "symlink", failing(errno.EIO))
+            assert invoke(*job).returncode == 5
+            assert invoke(*job).returncode == 0, "a file system without links never has a latest"
+        (tmp_path / "latest").mkdir()
+        assert invoke(*job).returncode == 5
+
+
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
 def test_on_a_full_disk_the_error_says_what_helps(tmp_path, monkeypatch, number):
     with standalone_server() as address:

@@ -181,7 +181,7 @@ def _back_up_into(cluster: ClusterAccess, directory: Path, keep: int | None, que
         fail(f"{directory}: {error.strerror}{advice}", Exit.UNWRITABLE)
     _fail_if_flawed(saved.dump)
     if saved.is_latest_stale:
-        fail(f"the backup is complete, but {directory / LATEST} is still an earlier one", Exit.PARTLY_DONE)
+        fail(f"the backup is complete, but {directory / LATEST} doesn't lead to it", Exit.PARTLY_DONE)
 
 
 def _fail_if_flawed(dump: DumpedFiles) -> None:
