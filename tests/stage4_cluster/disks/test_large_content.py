@@ -444,7 +444,7 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
     status, said = fs(restored, "restore", "--check", "--json", str(piped))
     assert (status, json.loads(said.splitlines()[0])["lost"]) == (0, ["a lost", "c-lost"])
     status, said = fs(restored, "restore", str(piped))
-    assert (status, re.findall("(.*): not in this backup", said)) == (0, ["a lost", "c-lost"])
+    assert (status, re.findall("(.*): not in this backup", said)) == (5, ["a lost", "c-lost"])
     assert "3 files restored" in said
     status, said = fs(cluster, "copy", "--to", f"127.0.0.1:{copied.port(1)}")
     assert (status, re.findall("(.*): not copied", said)) == (5, ["a lost", "c-lost"])

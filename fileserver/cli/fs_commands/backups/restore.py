@@ -76,7 +76,8 @@ def restore(
 
     Files keep their versions, dates and attributes, and their time to live continues. New versions start far above
     those in the backup, so none is reused. Other clients must wait until the restore is complete. If it is interrupted,
-    run it again. The exit status is 5 if any file or kept version from the backup is missing afterwards.
+    run it again. The exit status is 5 if any file or kept version is missing afterwards, even one that was already lost
+    when the backup was made.
 
     It asks first if it would allow more without signing in than this cluster does, or if FILE is DIR/latest although
     DIR has a newer backup or, for a full restore, one of another cluster. A script needs --yes in these cases.
@@ -139,8 +140,15 @@ def restore(
         _list_remaining_tasks(restored, uses_tls=cluster.tls_for(cluster.servers) is not None)
         _warn_of_certificate(cluster, restored.settings)
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
+    _fail_if_incomplete(name, restored, is_check=check)
+
+
+def _fail_if_incomplete(name: str, restored: Backup, *, is_check: bool) -> None:
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+    if not is_check and (restored.lost or restored.lost_versions):
+        advice = "look for it in an earlier backup, from which --only brings back files"
+        fail(f"everything else was restored, but {name} lacks the lost content: {advice}", Exit.PARTLY_DONE)
 
 
 def _confirm_public(added: Sequence[Permission], *, bar: Bar, yes: bool) -> None:
