@@ -1,6 +1,7 @@
 """``bin/fs copy`` without ``--follow``, between two servers without Raft."""
 
 import json
+import os
 from itertools import count
 from unittest.mock import patch
 
@@ -187,20 +188,30 @@ def test_a_file_keeps_its_expiry_although_earlier_transactions_take_long(source,
 
 
 @pytest.mark.full
-def test_a_copy_warns_if_its_files_are_not_of_one_instant(servers, target, top):
+def test_a_copy_succeeds_only_if_its_files_are_of_one_instant(servers, target, top):
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as source:
-        source.write(top + "db", bytes(1000)), source.write(top + "db-wal", bytes(1000))
-        command = "fs", "--servers", server.servers[0], "copy", top, "--to", servers[1].servers[0]
-        send = Pass.send
+        source.write(top + "old", bytes(1000)), source.write(top + "busy", bytes(1000))
+        command = "fs", "--servers", server.servers[0], "copy", top, "--to", servers[1].servers[0], "--json"
+        compare = Pass.compare
 
-        def send_after_a_change(once):
-            source.write(top + "db-wal", "newer")
-            return send(once)
+        async def compare_and_rename(once, **options):
+            await compare(once, **options)
+            if source.exists(top + "old"):
+                source.rename(top + "old", top + "new")
 
-        with patch.object(Pass, "send", send_after_a_change):
+        async def compare_between_writes(once, **options):
+            source.write(top + "busy", os.urandom(1000))
+            await compare(once, **options)
+            source.write(top + "busy", os.urandom(1000))
+
+        with patch.object(Pass, "compare", compare_and_rename):
             done = invoke(*command)
-        assert (done.returncode, b"isn't of one instant" in done.stderr) == (0, True)
-        assert target.read(top + "db-wal").content == b"newer"
+        assert (done.returncode, json.loads(done.stdout)["copied"]) == (0, 2)
+        assert sorted(files_of(target, top)) == [top + "busy", top + "new"]
+
+        with patch.object(Pass, "compare", compare_between_writes):
+            done = invoke(*command)
+        assert (done.returncode, b"isn't of one instant" in done.stderr) == (5, True)
         assert invoke(*command).stderr == b""
 
 

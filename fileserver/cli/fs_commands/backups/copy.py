@@ -79,8 +79,8 @@ def copy(
 
     Files on the target are overwritten if they differ, and its extra files are kept. The copies get new versions, and
     expire when the originals do. They keep their attributes, and record the original's date in the mtime attribute.
-    Changes made during the copy aren't copied, nor are users, quotas, retention rules, kept versions or bucket
-    settings.
+    They show one instant of the source, or else the exit status is 5. Users, quotas, retention rules, kept versions and
+    bucket settings aren't copied.
 
     It asks before it discards changes that other clients made on the target, deletes files that never came from this
     source, or empties the target. A script needs --yes for that.
@@ -193,8 +193,8 @@ async def _copy_once(pair: Pair, bar: Bar, *, yes: bool, is_dry_run: bool, as_js
         if is_equal:
             text += "; both clusters are equal"
         say(text, copied=sender.copied, deleted=sender.deleted, equal=is_equal)
-    else:  # Copies that were there already count too.
-        copied = len(once.originals.files.keys() - {*lost, *sender.skipped, *sender.blocked}) - sender.vanished
+    else:
+        copied = once.count_copies()
         expired = f"; {sender.vanished:,} expired in the meantime" if sender.vanished else ""
         say(f"{counted(copied, 'file')} copied{expired}", copied=copied, expired=sender.vanished)
     await _report_omissions(pair, once, changing)
@@ -208,8 +208,9 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
     reads_all = await may_read_all(pair.source.session, pair.prefix)
     if not reads_all:
         warn("the user has no permission to read the whole prefix, so only the readable part was copied")
-    if not pair.deletes and sender.read_ahead_at is not None:
-        warn("warning: files changed during the copy, which isn't of one instant: raise history_bytes, or copy again")
+    is_mixed = not pair.deletes and sender.read_ahead_at is not None
+    if is_mixed:
+        warn("files kept changing during the copy, which isn't of one instant: raise history_bytes, or copy again")
     for name in sorted(sender.skipped):
         warn(f"skipped, because it is a lock: {path_in_backup(name)}")
     for name in sorted(sender.blocked):
@@ -218,7 +219,7 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
     if changing:
         what = f"{counted(len(changing), 'file')} such as {path_in_backup(changing[0])}"
         warn(f"the clusters aren't equal, because {what} changed again: stop the programs that write, and try again")
-    if changing or sender.blocked or not reads_all:
+    if changing or is_mixed or sender.blocked or not reads_all:
         sys.exit(Exit.PARTLY_DONE)
 
 
