@@ -5,6 +5,8 @@ import pytest
 from fileserver.client import Client, NotAppliedError
 from fileserver.client.history import log, other_names
 from fileserver.client.session import run
+from tests.support.programs import invoke
+from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
 
@@ -59,6 +61,19 @@ def test_a_search_among_many_kept_versions_is_bounded_and_says_so(fs, client):
     assert session.items < other_names.LISTED_MAX + 30
     done = fs("purge", "conf/password")
     assert (done.returncode, b"cut short" in done.stderr) == (5, True)
+
+
+def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file():
+    with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        client.keep("")
+        client.write("z/draft", "leaked")
+        client.rename("z/draft", "conf/password")
+        client.write("conf/password", "clean")
+        churn(client)
+        churn(client)
+        purge = "fs", "--servers", server.servers[0], "purge"
+        assert [invoke(*purge, "conf/password").returncode for _ in range(2)] == [5, 0]
+        assert invoke(*purge, "-r", "a-busy/").returncode == 0
 
 
 @pytest.mark.parametrize("has_rule", [True, False])

@@ -267,8 +267,10 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         encoded = find_name(client, name, destroys=True)
         # The purge removes the traces of a rename.
         others = other_names(client.session, encoded, recursive=recursive, version=version)
+        is_cut_short = not others.is_complete
+        has_unknown_name = False
         if version is None:
-            others = _with_former_names(client, encoded, others, recursive=recursive)
+            others, has_unknown_name = _with_former_names(client, encoded, others, recursive=recursive)
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
     for other in others.names:
@@ -281,22 +283,28 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
             f"the purge is incomplete: versions remain under {counted(len(others.names), 'other name')}",
             Exit.PARTLY_DONE,
         )
+    # Every search in a large folder is cut short, so that alone is no failure. Nor is a purge with nothing to remove.
+    if is_cut_short and has_unknown_name and count:
+        fail("the purge may be incomplete: the file was renamed, and its former name wasn't found", Exit.PARTLY_DONE)
 
 
-def _with_former_names(client: Client, name: bytes, others: OtherNames, *, recursive: bool) -> OtherNames:
-    """Add the name before the last rename if it has any versions, and one such name for the files of a folder."""
+def _with_former_names(client: Client, name: bytes, others: OtherNames, *, recursive: bool) -> tuple[OtherNames, bool]:
+    """Add the name before the last rename if it has any versions, and one such name for the files of a folder.
+
+    Also return whether the file was renamed from a name that is unknown.
+    """
     names = {*others.names}
-    is_complete = others.is_complete
+    has_unknown_name = False
     if recursive and (outside := former_name_outside(client.session, with_slash(name))):
         names.add(outside)
     with suppress(ClientError):
         if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name, LISTED_MAX))))):
             former = former_name(client.session, renamed)
             if former is None:
-                is_complete = False
+                has_unknown_name = True
             elif has_earlier_versions(client.session, former):
                 names.add(former)
-    return OtherNames(sorted(names), is_complete)
+    return OtherNames(sorted(names), others.is_complete and not has_unknown_name), has_unknown_name
 
 
 def _purge_version(client: Client, name: bytes, version: int) -> int:
