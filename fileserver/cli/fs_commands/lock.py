@@ -21,13 +21,35 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client import DeniedError, HeldLock, LockLostError
+from fileserver.host.process.caller_environment import caller_environment
 from fileserver.host.process.exit_status import Exit
 
-VERSION_VARIABLE: Final = b"QUINTET_LOCK_VERSION"
+VERSION_VARIABLE: Final = "QUINTET_LOCK_VERSION"
 _LEASE_SECONDS_MAX: Final = 86_400
 
 
-@click.command()
+class _Wrapper(click.Command):
+    """Its options may come before and after NAME, but everything from COMMAND on belongs to that command."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Put ``--`` before COMMAND unless it is there; see click."""
+        options = [each for each in self.params if isinstance(each, click.Option) and not each.is_flag]
+        with_value = {name for option in options for name in option.opts}
+        has_name = False
+        words = enumerate(args)
+        for index, word in words:
+            if word == "--":
+                break
+            if word in with_value:
+                next(words, None)
+            elif word == "-" or not word.startswith("-"):
+                if has_name:
+                    return super().parse_args(ctx, [*args[:index], "--", *args[index:]])
+                has_name = True
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_Wrapper)
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option(
@@ -47,10 +69,11 @@ _LEASE_SECONDS_MAX: Final = 86_400
 def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float | None, lease: int) -> None:
     """Run a command on one machine at a time.
 
-    COMMAND runs while this client holds the exclusive lock NAME. Put -- before COMMAND. The exit status is COMMAND's,
-    or 3 if another client holds the lock for longer than --wait. If the lock can't be renewed, COMMAND is killed before
-    another client can acquire it, and the exit status is 5. Processes that COMMAND leaves behind are always killed. The
-    environment variable QUINTET_LOCK_VERSION contains the lock's version, for use as a fencing token.
+    COMMAND runs while this client holds the exclusive lock NAME. Options end at COMMAND, which gets all later words.
+    The exit status is COMMAND's, or 3 if another client holds the lock for longer than --wait. If the lock can't be
+    renewed, COMMAND is killed before another client can acquire it, and the exit status is 5. Processes that COMMAND
+    leaves behind are always killed. The environment variable QUINTET_LOCK_VERSION contains the lock's version, for use
+    as a fencing token.
     """
     cluster.follow_rotations()
     with cluster.connected() as client, ExitStack() as stack:
@@ -72,7 +95,9 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
     """Run a command under a guard, and return the guard's message once none of the command's processes is left."""
     # Only the foreground process group can read from a terminal.
     group = os.getpgrp() if is_terminal(sys.stdin) else 0
-    environment = {**os.environb, VERSION_VARIABLE: b"%d" % held.version}
+    environment = {**caller_environment(), VERSION_VARIABLE: str(held.version)}
+    # The guard ignores PYTHONUTF8, so it might encode text differently.
+    encoded = {os.fsencode(name): os.fsencode(value) for name, value in environment.items()}
     signals: list[int] = []
 
     def forward(number: int, _frame: FrameType | None) -> None:
@@ -91,7 +116,7 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
             process = subprocess.Popen(arguments, close_fds=False, process_group=0)
         with suppress(EOFError, ConnectionError):
             ends_at = guard.now() + held.seconds_left
-            ours.send(([*map(os.fsencode, command)], environment, group, lease_seconds, ends_at))
+            ours.send(([*map(os.fsencode, command)], encoded, group, lease_seconds, ends_at))
             outcome = _supervise(ours, held, lease_seconds, ends_at, signals)
             if outcome is not None:
                 process.wait()

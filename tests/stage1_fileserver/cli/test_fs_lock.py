@@ -210,3 +210,48 @@ def test_the_command_can_read_from_the_terminal(alone: Address) -> None:
         assert process.wait(timeout=60) == 7
     os.close(keyboard)
     os.close(terminal)
+
+
+@pytest.mark.parametrize("start", ["job", "job --", "job --wait 5", "--wait=5 job --lease 9", "-- job"])
+def test_options_end_at_the_command(fs: Run, start: str) -> None:
+    words = ["-h", "db", "--wait", "5m", "--", "--version", "", "--help"]
+    done = fs("lock", *start.split(), "printf", "%s\\n", *words)
+    assert (done.returncode, done.stdout.decode().splitlines()) == (0, words)
+
+
+SCRIPT = [str(Path(__file__).parents[3] / "bin/fs")]
+MODULE = [sys.executable, "-m", "fileserver.cli", "fs"]
+
+
+@pytest.mark.usefixtures("new_processes")
+@pytest.mark.parametrize(
+    ("program", "variables"),
+    [
+        (SCRIPT, {"PYTHONPATH": "/app", "PYTHONHOME": "/none", "root": "r", "lock": "a\n\udcff", "a.b": "x" * 120_000}),
+        (MODULE, {}),
+        (MODULE, {"LC_CTYPE": "C"}),
+    ],
+)
+def test_the_command_gets_the_environment_of_the_caller(
+    alone: Address, program: list[str], variables: dict[str, str]
+) -> None:
+    given = {"PATH": os.environ["PATH"], **variables}
+    command = [*program, "--servers", str(alone), "lock", "job", "env", "-0"]
+    output = subprocess.run(command, env=given, stdin=subprocess.DEVNULL, capture_output=True, check=True).stdout
+    found = dict(entry.split("=", 1) for entry in os.fsdecode(output).split("\0")[:-1])
+    assert found.pop("QUINTET_LOCK_VERSION")
+    assert found == given
+
+
+@pytest.mark.parametrize("wrapper", ["lock job sh -c", "get wrapped copy --exec"])
+def test_a_command_keeps_ignored_signals_and_the_python_path(
+    fs: Run, alone: Address, tmp_path: Path, wrapper: str
+) -> None:
+    fs("write", "wrapped", "x")
+    report = 'kill -HUP $$; kill -INT $$; echo "$PYTHONPATH ${LC_CTYPE-unset}"'
+    command = ["sh", "-c", 'trap "" HUP INT; exec "$@"', "sh", *SCRIPT, "--servers", str(alone), *wrapper.split()]
+    given = {"PATH": os.environ["PATH"], "PYTHONPATH": "/app"}
+    done = subprocess.run(
+        [*command, report], env=given, cwd=tmp_path, stdin=subprocess.DEVNULL, capture_output=True, check=True
+    )
+    assert b"/app unset\n" in done.stdout

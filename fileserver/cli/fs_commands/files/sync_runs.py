@@ -33,6 +33,7 @@ from fileserver.client.sync.put import Put
 from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Rules, Transfer
+from fileserver.host.process.caller_environment import caller_environment
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import name_of
 from fileserver.platforms.console import expand_home, expand_wildcards, stop_signals
@@ -200,7 +201,7 @@ class _Download:
     async def _run_command(self, command: str) -> None:
         # With --json, the command's output must not be mixed into ours.
         output = _STANDARD_ERROR if self._run.options.as_json else None
-        process = await anyio.run_process(command, stdout=output, stderr=None, check=False)
+        process = await anyio.run_process(command, stdout=output, stderr=None, check=False, env=caller_environment())
         if process.returncode:
             self._run.report.warn(
                 f"--exec: the command ended with status {process.returncode}. The new files are in place, "
