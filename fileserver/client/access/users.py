@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 import attrs
 
@@ -15,14 +16,14 @@ from fileserver.client.access.chosen_secrets import check_secret
 from fileserver.client.arguments import AnyName, encode_client, encode_prefix, whole_number
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
-from fileserver.client.errors import BadRequestError
+from fileserver.client.errors import BadRequestError, DeniedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers
 from fileserver.model.access import users
 from fileserver.model.access.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
-from fileserver.model.queries import ListQuotas, ListRules, ListUsers
+from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
 
 Prefixes = Iterable[AnyName]
 _TOKEN_BYTES = 24
@@ -97,7 +98,7 @@ class AsyncUsers:
         ``read``, ``write`` and ``admin`` are lists of prefixes. Without a token, the user needs a certificate.
         """
         if token is not None:
-            check_secret(token, is_key=False)
+            await self._checked(name, token, is_key=False)
         elif has_token:
             token = random_token()
         else:
@@ -134,7 +135,7 @@ class AsyncUsers:
             token = random_token()
             await self._set(name, [token_setting(token)], exists=True)
             return token
-        token = random_token() if token is None else check_secret(token, is_key=False)
+        token = random_token() if token is None else await self._checked(name, token, is_key=False)
         setting = token_setting(token, (await self._list()).salts.get(encode_client(name)))
         await self._replace_secret(name, setting.partition(b" ")[2], keep_old_seconds, is_key=False)
         return token
@@ -145,9 +146,15 @@ class AsyncUsers:
             key = random_key()
             await self._session.call(Proposal((SetKey(encode_client(name), key.encode()),)))
             return key
-        key = random_key() if key is None else check_secret(key, is_key=True)
+        key = random_key() if key is None else await self._checked(name, key, is_key=True)
         await self._replace_secret(name, key.encode(), keep_old_seconds, is_key=True)
         return key
+
+    async def _checked(self, name: str, secret: str, *, is_key: bool) -> str:
+        """Return a chosen secret. Raises BadRequestError if it is malformed, weak or revoked."""
+        with suppress(DeniedError):  # The change needs the same permission, and its refusal says more.
+            await is_current_secret(self._session, name, secret, is_key=is_key)
+        return secret
 
     async def _replace_secret(self, name: str, secret: bytes, keep_old_seconds: int, *, is_key: bool) -> None:
         seconds = whole_number("keep_old_seconds", keep_old_seconds)
@@ -279,6 +286,20 @@ class Users:
     def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Replace both limits for the files with a prefix. A limit that is 0 or omitted is removed."""
         run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
+
+
+async def is_current_secret(session: AnySession, name: str, secret: str, *, is_key: bool) -> bool:
+    """Return whether a user has this token or key. Raises BadRequestError if it is malformed, weak or revoked."""
+    query = CheckSecret(encode_client(name), check_secret(secret, is_key=is_key).encode())
+    found = expect(answers.Status, await session.call(query)).values
+    kind = "key" if is_key else "token"
+    is_current = bool(found[f"is_{kind}"])
+    if found["is_revoked"] and not is_current:
+        raise BadRequestError(
+            f"this {kind} of {name} was revoked, so nothing was changed: "
+            "generate a new one, for example with openssl rand -hex 20"
+        )
+    return is_current
 
 
 def random_token() -> str:

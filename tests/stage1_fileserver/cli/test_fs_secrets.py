@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -12,6 +13,7 @@ from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.chosen_secrets import check_secret
 from fileserver.config import Address
 from tests.support.programs import Run, one_line
+from tests.support.without_raft import server_without_raft
 
 ROOT, FIRST, SECOND = (Random(seed).randbytes(16).hex() for seed in range(3))
 
@@ -105,3 +107,22 @@ def test_a_token_from_standard_input_is_not_taken_for_content(fs: Run, monkeypat
     assert fs("--token-file", "-", "write", "piped", "text", content=token).returncode == 0
     assert "standard input is closed" in one_line(fs("--token-file", "-", "write", "piped", content=token))
     assert fs("--token-file", "-", "read", "piped", content=token).stdout == b"text"
+
+
+@pytest.mark.parametrize("kind", ["token", "key"])
+def test_a_revoked_secret_is_refused_but_one_in_its_overlap_is_not(kind: str) -> None:
+    first = "3f9a1c77b2e04d5f8a6b91c2d3e4f5a6b7c8d9e0"
+    with server_without_raft() as server, Client(server.servers) as anonymous:
+        anonymous.users.add("root", admin=[""], token=ROOT)
+        with Client(server.servers, auth=("root", ROOT)) as root:
+            root.users.add("anna", read=["a/"])
+            replace = partial(getattr(root.users, f"new_{kind}"), "anna")
+            replace(**{kind: first})
+            replace(keep_old_seconds=3600)
+            replace(**{kind: first})
+            replace()
+            with pytest.raises(BadRequestError, match=f"this {kind} of anna was revoked"):
+                replace(**{kind: first})
+            root.users.remove("anna")
+            with pytest.raises(BadRequestError, match="was revoked"):
+                root.users.add("anna", read=["a/"], token=first)

@@ -23,7 +23,7 @@ from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.prefix_mistakes import prefix_warning
-from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, state_of_secret
+from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings
 from fileserver.client.access.user_listing import list_users
 from fileserver.client.access.users import permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
@@ -186,7 +186,6 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     with cluster.connected() as client:
         try:
             is_first = _check_first_user(client, name, permissions)
-            _warn_if_revoked(client, name, chosen, is_key=False)
             token = client.users.add(name, has_token=has_token, token=chosen, **permissions)
         except BadRequestError as error:
             # Whoever has added the first user without signing in is denied the second time.
@@ -217,17 +216,6 @@ def _check_first_user(client: Client, name: str, permissions: dict[str, Any]) ->
         how = as_typed(f"bin/fs users add {shlex.quote(name)} --admin ''")
         fail(f"the first user has to be an admin of all files: {how}")
     return is_first
-
-
-def _warn_if_revoked(client: Client, name: str, secret: str | None, *, is_key: bool) -> None:
-    if secret is None:
-        return
-    with suppress(BadRequestError):  # The change itself reports what is wrong.
-        if run(state_of_secret(client.session, name, secret, is_key=is_key)).is_revoked:
-            kind = "key" if is_key else "token"
-            warn(
-                f"warning: this {kind} of {name} was revoked earlier; if it may have leaked, replace it with a new one"
-            )
 
 
 @users.command("set")
@@ -343,7 +331,6 @@ def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) ->
     """
     chosen = secret_of("--from", file)
     with cluster.connected() as client:
-        _warn_if_revoked(client, name, chosen, is_key=False)
         new = client.users.new_token(name, token=chosen, keep_old_seconds=keep_old)
     try:
         _update_own_login(cluster, name, new)
@@ -379,7 +366,6 @@ def key(cluster: ClusterAccess, name: str, is_none: bool, keep_old: int, file: s
         if is_none:
             client.users.remove_key(name)
             return
-        _warn_if_revoked(client, name, chosen, is_key=True)
         new = client.users.new_key(name, key=chosen, keep_old_seconds=keep_old)
     if chosen is None:
         print(new)
