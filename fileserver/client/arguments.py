@@ -24,6 +24,7 @@ from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
 from fileserver.model.names import is_forbidden, is_too_long, stored_name
+from fileserver.model.unix_times import describe_timestamp, is_timestamp
 from fileserver.protocol.details import attributes_of
 from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, LineError
 
@@ -38,7 +39,6 @@ When: TypeAlias = int | datetime | timedelta
 """An instant of the past: a version, a date, or an age."""
 
 _SECOND: Final = timedelta(seconds=1)
-_YEAR_SECONDS: Final = 365 * 24 * 3600
 DEFAULT_LINK_SECONDS = 24 * 3600
 _SERVED_ATTRIBUTES: Final = frozenset(
     ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type")
@@ -198,7 +198,7 @@ def encode_content(content: Content) -> bytes:
 def check_version(version: int) -> int:
     """Return a version. Raises TypeError and BadRequestError if it isn't valid."""
     if version is True:
-        warn("True means version 1 here: pass a file's version, and options such as missing_ok=True by keyword")
+        raise TypeError("True isn't a version: pass a file's version, and options such as missing_ok=True by keyword")
     return _not_negative(VERSION, whole_number("the version", version))
 
 
@@ -230,11 +230,11 @@ def check_seconds(seconds: Seconds) -> int:
     """Return the time until a file expires if it is valid."""
     number = seconds if type(seconds) is int else whole_seconds("expires_in_seconds", seconds)
     if isinstance(seconds, bool) and seconds:
-        warn("an expiry of True means 1 second: pass a number of seconds, or keep_expiry=True")
-    elif isinstance(seconds, timedelta) and not number:
-        warn("an expiry of timedelta(0) means never: call delete() to remove a file now, or pass 0 for never")
-    elif number > _YEAR_SECONDS and _is_timestamp(number):
-        warn(f"the expiry {number} looks like a Unix timestamp: pass the seconds from now, or a timedelta")
+        raise TypeError("True isn't an expiry: pass a number of seconds, or keep_expiry=True")
+    if isinstance(seconds, timedelta) and not number:
+        raise BadRequestError("timedelta(0) isn't an expiry: call delete() to remove a file now, or pass 0 for never")
+    if not isinstance(seconds, timedelta) and is_timestamp(number, time.time):
+        raise BadRequestError(describe_timestamp(number))
     return _not_negative(EXPTIME, number)
 
 
@@ -243,12 +243,6 @@ def check_expiry(seconds: Seconds | None) -> int:
     if seconds is not None and (type(seconds) is timedelta or seconds):
         return check_seconds(seconds)
     return 0
-
-
-def _is_timestamp(number: int) -> bool:
-    """Return whether a number is within a year of the Unix time, in seconds or milliseconds."""
-    now = int(time.time())
-    return any(abs(seconds - now) <= _YEAR_SECONDS for seconds in (number, number // 1000))
 
 
 def whole_seconds(meaning: str, seconds: Seconds) -> int:
@@ -404,25 +398,10 @@ def rename_all_command(prefix: AnyName, target: AnyName) -> commands.RenameAll:
     """Return the command that replaces a prefix."""
     old = encode_nonempty_prefix(prefix)
     new = encode_nonempty_prefix(target)
-    # After a separator, as in "job-", the missing slash is deliberate.
-    loses_slash = old.endswith(b"/") and _ends_in_word(new)
-    gains_slash = new.endswith(b"/") and _ends_in_word(old)
-    if loses_slash or gains_slash:
-        warn("rename_all() replaces the prefix literally: for a folder, end both the prefix and the target with '/'")
+    if old.endswith(b"/") != new.endswith(b"/"):
+        folders = tuple(each.removesuffix(b"/").decode(errors="replace") + "/" for each in (old, new))
+        raise BadRequestError(f"only one of the prefixes ends with '/': for a folder, call rename_all{folders!r}")
     return commands.RenameAll(old, new)
-
-
-def _ends_in_word(prefix: bytes) -> bool:
-    return prefix.decode(errors="replace")[-1].isalnum()
-
-
-def check_get_target(path: AnyName, local: AnyPath | None) -> None:
-    """Warn if `get` is called like that of Redis or a dictionary."""
-    if local is None:
-        warn(
-            f"get({path!r}) downloads into the current directory and overwrites local files: "
-            "use read(name) for a file's content, or pass the local target"
-        )
 
 
 def keep_command(prefix: AnyName, days: float | timedelta | None, versions: int | None) -> commands.SetRule:

@@ -22,7 +22,6 @@ from fileserver.client.arguments import (
     Seconds,
     ServerList,
     When,
-    check_get_target,
     encode_content,
     encode_prefix,
 )
@@ -668,7 +667,6 @@ class Client:
         """
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
-        check_get_target(path, local)
         job = methods.Job(
             self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown, allow_loss=allow_loss
         )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import attrs
 
@@ -93,7 +93,7 @@ class File:
     expires_in_seconds: int
     """Rounded up; 0 if the file never expires."""
     content: bytes = b""
-    """Empty in the results of `stat` and `read_into`."""
+    """Raises ValueError in the results of `stat` and `read_into`, unless the file is empty."""
 
     @property
     def text(self) -> str:
@@ -153,7 +153,7 @@ class Change(_Named):
     """``write``, ``append``, ``delete`` or ``expire``; or ``reset``, see `Client.watch`."""
     name: bytes
     content: bytes = b""
-    """What was written, or what was appended."""
+    """What was written, or what was appended. Raises ValueError if the watch has left that out."""
     expires_in_seconds: int = 0
     """Rounded up; 0 if the file never expires."""
     client: str = ""
@@ -162,6 +162,63 @@ class Change(_Named):
     """False if the watch has more changes that were made at the same instant, or more files after a ``reset``."""
     size_bytes: int = attrs.field(default=0, eq=False, repr=False)
     """The size of the content, even if the watch has left that out."""
+
+
+class _WithoutContent:
+    """Acts like the plain result, but refuses to pass off missing content as empty."""
+
+    __slots__ = ()
+    _plain_type: ClassVar[type[File] | type[Change]]
+    _advice: ClassVar[str]
+
+    if not TYPE_CHECKING:  # Type checkers don't let a property replace a field.
+
+        @property
+        def content(self) -> bytes:
+            """No bytes, if that is the truth."""
+            if self.size_bytes:
+                raise ValueError(self._advice)
+            return b""
+
+        @content.setter
+        def content(self, _: bytes) -> None:
+            """Let the inherited constructor assign its default."""
+
+    def __eq__(self, other: object) -> bool:
+        return self._plain() == other
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(self._plain())
+
+    def __repr__(self) -> str:
+        return repr(self._plain())
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), self._values()
+
+    def _plain(self) -> File | Change:
+        return self._plain_type(*self._values())
+
+    def _values(self) -> tuple[Any, ...]:
+        names = (field.name for field in attrs.fields(self._plain_type))
+        return tuple(b"" if name == "content" else getattr(self, name) for name in names)
+
+
+class FileWithoutContent(_WithoutContent, File):
+    """The result of `stat` or `read_into`."""
+
+    __slots__ = ()
+    _plain_type = File
+    _advice = "stat() and read_into() return no content, although this file has some: use read()"
+
+
+class _ChangeWithoutContent(_WithoutContent, Change):
+    __slots__ = ()
+    _plain_type = Change
+    _advice = "this watch returns no content, although the change has some: use read(), or pass with_content=True"
 
 
 @frozen
@@ -280,7 +337,8 @@ def watched(event: Event, *, ends_transaction: bool) -> Change:
     version, kind, name, size_bytes, deadline_us, _, client, content = event
     seconds = deadline_us // MICROSECONDS
     data = bytes_of(content or b"")
-    return Change(
+    result_type = _ChangeWithoutContent if size_bytes and not data else Change
+    return result_type(
         version, _WHAT[kind], returned_name(name), data, seconds, client.decode(), ends_transaction, size_bytes
     )
 

@@ -25,7 +25,6 @@ from fileserver.client.arguments import (
     rename_command,
     touch_command,
     truncate_command,
-    warn,
     write_command,
 )
 from fileserver.client.core.call import Call
@@ -137,11 +136,11 @@ class _Changes:
         commands, self._commands = self._commands, None
         self._block.is_open = False
         current_blocks.set(_open_blocks())
-        # A program may have turned warnings into errors, which mustn't replace a cancellation or an exit.
-        is_interrupted = error is not None and not isinstance(error, Exception)
         try:
-            if self._block.has_direct_change and not commands and not is_interrupted:
-                warn(_BYPASSED)
+            if self._block.has_direct_change and not commands:
+                if error is None:
+                    raise RuntimeError(_BYPASSED)
+                error.add_note(_BYPASSED)
             if error is None:
                 await self._apply(commands or [])
         finally:

@@ -68,7 +68,7 @@ async def warn_if_truncated(session: AnySession, prefix: Name) -> None:
 
 
 async def describe_timestamp(session: AnySession, bound: int) -> str:
-    """Return a warning if a bound of the log is a Unix time instead of a version, and otherwise nothing."""
+    """Return an error message if a bound of the log is a Unix time instead of a version, and otherwise nothing."""
     if bound < _TIMESTAMP_MIN:
         return ""
     latest = status_in(await session.call(GetStatus())).version

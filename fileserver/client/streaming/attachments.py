@@ -27,7 +27,7 @@ from fileserver.client.core.uploads import Upload
 from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.errors import BadRequestError
 from fileserver.client.streaming.local_file import ChangeGuard, FileReader, FileWriter, Readable
-from fileserver.client.streaming.transfers import rereading_for, warn_if_exhausted
+from fileserver.client.streaming.transfers import refuse_exhausted, rereading_for
 from fileserver.model.commands import Proposal, TransactionCommand
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetStatus
@@ -133,7 +133,7 @@ class Attachments:
                     raise BadRequestError(Reason.TRANSACTION_TOO_LARGE.text(bytes_max))
             await writer.write([piece])
         if not size_bytes:
-            await warn_if_exhausted(command, file, reader)
+            await refuse_exhausted(command, file, reader)
         self._sections[id(command)] = _Section(self._spool, start, size_bytes)
 
     async def _send(self, call: Call, commands: Sequence[TransactionCommand], connection: Connection) -> Reply:

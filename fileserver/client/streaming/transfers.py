@@ -8,7 +8,6 @@ from functools import partial
 from io import BytesIO
 from typing import Final, Protocol
 
-from fileserver.client.arguments import warn
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
@@ -47,7 +46,7 @@ async def upload(session: Session, command: Write | Cas | Append | Patch, file: 
     reader = FileReader(session.driver, file)
     piece = await reader.read_next(LONG_BYTES)
     if not piece:
-        await warn_if_exhausted(command, file, reader)
+        await refuse_exhausted(command, file, reader)
     if len(piece) < LONG_BYTES:
         return await session.call(Proposal((replace(command, content=piece),)))
     if await reader.measure(len(piece)):
@@ -63,12 +62,12 @@ async def upload(session: Session, command: Write | Cas | Append | Patch, file: 
         raise name_file(error, Proposal((command,))) from error.__cause__
 
 
-async def warn_if_exhausted(command: Command, file: Readable, reader: FileReader) -> None:
-    """Warn if a file has given no content because it wasn't rewound."""
+async def refuse_exhausted(command: Command, file: Readable, reader: FileReader) -> None:
+    """Raise ValueError if a file has given no content because it wasn't rewound."""
     # Appending whatever a growing log has gained is routine, even if that is nothing.
     may_follow_log = isinstance(command, Append) and not isinstance(file, BytesIO)
     if not may_follow_log and await reader.position():
-        warn(f"the {type(file).__name__} is positioned at its end, so the content is empty: call seek(0) first")
+        raise ValueError(f"the {type(file).__name__} is positioned at its end: call seek(0) first, or pass b''")
 
 
 async def upload_from(session: Session, proposal: Proposal, source: UploadSource) -> Reply:

@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
 from os.path import abspath, basename, dirname, exists, expanduser, expandvars, isdir, realpath, relpath, split
+from shlex import quote
 
 import attrs
 
@@ -24,6 +25,7 @@ from fileserver.client.selection.pattern_mistakes import (
 )
 from fileserver.client.sync.local import Directory
 from fileserver.client.sync.parallel import gathered
+from fileserver.client.sync.preview import replaced_files
 from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report
 from fileserver.client.sync.transfer import Rules, Transfer
@@ -117,7 +119,14 @@ async def transfers_to_get(
             hint = "" if client.shown_instant is None else f" at {client.shown_instant}"
             raise NoSuchFileError(f"there is no such file or folder: {missing.decode()}{hint}")
         report.failed(missing, "there is no such file or folder")
-    return await _transfers(client, [_local_ends(paths, local, are_several=len(arguments) > 1)], report, rules)
+    (transfer,) = await _transfers(client, [_local_ends(paths, local, are_several=len(arguments) > 1)], report, rules)
+    if local is None and (replaced := await replaced_files(transfer)):
+        target = quote(os.fsdecode(transfer.directory.path))
+        raise UsageError(
+            f"get without a target would replace the local file {quote(os.fsdecode(min(replaced)))}: "
+            f"to allow that, pass {target} as the target; for a file's content, use read"
+        )
+    return [transfer]
 
 
 async def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:

@@ -11,7 +11,7 @@ from math import isqrt
 from os import PathLike
 from typing import Any, Final
 
-from fileserver.client.arguments import AnyName, name_of, warn
+from fileserver.client.arguments import AnyName, name_of
 from fileserver.client.results import Change, LiteralPath
 from fileserver.model.names import stored_name
 
@@ -72,15 +72,15 @@ class Snapshot(Mapping[str, bytes]):
             if (stored := _escaped(text)) != text:
                 return self[stored]
             if isinstance(text, str) and not text.startswith(self._prefix):
-                self._warn_if_relative(text)
+                self._refuse_relative(text)
             raise KeyError(name)
         return content
 
-    def _warn_if_relative(self, name: str) -> None:
-        """Warn of a name that lacks the prefix, since ``get`` would return its default for an existing file."""
+    def _refuse_relative(self, name: str) -> None:
+        """Refuse a name that lacks the prefix, since ``get`` would return its default for an existing file."""
         for full_name in self._prefix + name, f"{self._prefix}/{name}":
             if self._recent.get(full_name, self._shared.get(full_name)) is not None:
-                warn(f"a mirror's keys are full names: look up {full_name!r} instead of {name!r}")
+                raise ValueError(f"a mirror's keys are full names: look up {full_name!r} instead of {name!r}")
 
     def __len__(self) -> int:
         return self._count

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
@@ -16,6 +17,7 @@ from fileserver.model.commands import KEEP_EXPTIME
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Exptime, Name
 from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
 from fileserver.model.s3.links import Endpoint
+from fileserver.model.unix_times import describe_timestamp, is_timestamp
 
 _DIGITS_MAX: Final = 18
 _FILES: Final = b"/files/"
@@ -221,9 +223,16 @@ def _parse_exptime(name: str, text: bytes) -> Exptime:
     if text.lower() == b"keep":
         return KEEP_EXPTIME
     seconds = _whole(name, text)
+    refuse_timestamp(seconds)
     if seconds > MAX_EXPTIME_SECONDS:
         raise Problem(HTTPStatus.BAD_REQUEST, f"the expiry is more than {MAX_EXPTIME_SECONDS} seconds from now")
     return seconds
+
+
+def refuse_timestamp(seconds: int) -> None:
+    """Raise Problem if an expiry is a Unix time."""
+    if is_timestamp(seconds, time.time):
+        raise Problem(HTTPStatus.BAD_REQUEST, describe_timestamp(seconds))
 
 
 def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:

@@ -8,7 +8,7 @@ from base64 import b64decode
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-from fileserver.gateway.rest.arguments import checked_name
+from fileserver.gateway.rest.arguments import checked_name, refuse_timestamp
 from fileserver.host.http.errors import Problem
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, TRANSACTION_COMMANDS_MAX, Command, content_in
@@ -177,7 +177,9 @@ class _Step:
         return value
 
     def _exptime(self, default: int = 0) -> int:
-        return self._integer("expires_in", 0, MAX_EXPTIME_SECONDS, default=default)
+        seconds = self._integer("expires_in", 0, MAX_EXPTIME_SECONDS, default=default)
+        refuse_timestamp(seconds)
+        return seconds
 
     def _exptime_or_keep(self, default: int) -> int:
         return KEEP_EXPTIME if self._values.get("expires_in") == "keep" else self._exptime(default)

@@ -85,3 +85,12 @@ def test_text_that_names_a_file(fs: Run, tmp_path: Path) -> None:
     assert done.stderr.decode() == f'storing the text "{path}"; to store the file of that name, use --file {path}\n'
     assert fs("read", "in/x").stdout == bytes(path)
     assert fs("write", "in/x", tmp_path).stderr == b""
+
+
+def test_text_that_names_the_local_counterpart_is_refused(fs: Run, tmp_path: Path) -> None:
+    path = tmp_path / "my thesis"
+    path.write_bytes(b"corrected")
+    fs("write", "in/my thesis", "draft")
+    done = fs("write", "in/my thesis", path)
+    assert (done.returncode, f"--file '{path}'" in one_line(done)) == (2, True)
+    assert fs("read", "in/my thesis").stdout == b"draft"

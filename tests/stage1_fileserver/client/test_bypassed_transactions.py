@@ -1,6 +1,7 @@
-"""A change through the client in a transaction's block, as in Django or SQL, gets a warning."""
+"""A change through the client in a transaction's block, as in Django or SQL, is an error."""
 
 import contextvars
+import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from io import BytesIO
@@ -39,10 +40,9 @@ def client(servers):
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_the_change_is_made_and_the_warning_points_at_the_block(client, change):
-    with pytest.warns(UserWarning, match=ADVICE) as caught, client.transaction():
+def test_the_change_is_made_and_the_block_raises(client, change):
+    with pytest.raises(RuntimeError, match=ADVICE), client.transaction():
         CHANGES[change](client)
-    assert [each.filename for each in caught] == [__file__]
     assert not client.exists("a") or client.read("a").content != b"1"
 
 
@@ -52,18 +52,19 @@ def test_an_exception_does_not_hide_the_slip(client):
             client.write("a", "0")
             raise ZeroDivisionError
 
-    with pytest.warns(UserWarning, match=ADVICE), pytest.raises(ZeroDivisionError):
+    with pytest.raises(ZeroDivisionError) as caught:
         transfer()
+    assert re.search(ADVICE, caught.value.__notes__[0])
 
 
-def test_the_warning_never_replaces_an_exit(client):
+def test_the_error_never_replaces_an_exit(client):
     with suppress(SystemExit), client.transaction():
         client.write("a", "2")
         raise SystemExit
     assert client.read("a").content == b"2"
 
 
-def test_correct_programs_get_no_warning(client, servers):
+def test_correct_programs_get_no_error(client, servers):
     with client.transaction() as changes:
         changes.write(f"order/{client.increment('orders')}", "apples")
     with client.transaction(), client.lock("brief"), client.transaction() as inner:
@@ -101,12 +102,11 @@ def test_only_the_tasks_of_an_async_block_count(servers, backend):
             async with client.transaction():
                 has_begun.set()
                 await has_written.wait()
-            with pytest.warns(UserWarning, match=ADVICE) as direct:
+            with pytest.raises(RuntimeError, match=ADVICE):
                 async with client.transaction():
                     await client.write("a", b"own")
-            with pytest.warns(UserWarning, match=ADVICE) as in_child:
+            with pytest.raises(RuntimeError, match=ADVICE):
                 async with client.transaction(), anyio.create_task_group() as children:
                     children.start_soon(client.write, "a", b"child")
-            assert [each.filename for each in (*direct, *in_child)] == [__file__] * 2
 
     anyio.run(main, backend=backend)

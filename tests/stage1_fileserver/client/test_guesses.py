@@ -1,5 +1,6 @@
 """Habits from Redis, kazoo and pathlib raise or warn, and name the right call."""
 
+import copy
 import ctypes
 import time
 from array import array
@@ -87,25 +88,66 @@ def test_a_lock_is_not_data(client):
     client.write("cart", "x")
 
 
-def test_doubtful_calls_warn_and_proceed(client):
+@pytest.mark.parametrize(
+    ("call", "advice"),
+    [
+        (lambda client: client.write("in/a", written_buffer()), "seek"),
+        (lambda client: client.write("in/a", client.stat("in/a").content), r"use read\(\)"),
+        (lambda client: client.write("in/a", client.read_into("in/a", BytesIO()).text), r"use read\(\)"),
+        (lambda client: client.update("in/a", bytes.upper, create=False, expires_in_seconds=5), "touch"),
+        (lambda client: client.write("in/a", "", expires_in_seconds=True), "keep_expiry"),
+        (lambda client: client.write("in/a", "", expires_in_seconds=timedelta()), "never"),
+        (lambda client: client.touch("in/a", int(time.time()) + 60), "timestamp"),
+        (lambda client: client.touch("in/a", int(time.time()) * 1000), "timestamp"),
+        (lambda client: client.delete("in/a", True), "by keyword"),
+        (lambda client: client.rename_all("in/", "done"), r"rename_all\('in/', 'done/'\)"),
+    ],
+)
+def test_mistaken_calls_raise_and_change_nothing(client, call, advice):
+    before = client.list()
+    with pytest.raises((BadRequestError, TypeError, ValueError), match=advice):
+        call(client)
+    assert client.list() == before
+
+
+def written_buffer():
     buffer = BytesIO()
-    client.write("index", buffer)
     buffer.write(b"x")
+    return buffer
+
+
+def test_a_watch_without_content_does_not_report_it_as_empty(client):
+    with client.watch("in/", with_content=False) as changes:
+        client.write("in/a", "new")
+        change = next(changes)
+    with pytest.raises(ValueError, match="with_content=True"):
+        client.write("in/b", change.content)
+
+
+@pytest.mark.parametrize(("path", "target"), [("in/a", "."), ("in/", "in")])
+def test_get_without_a_target_replaces_no_local_file(client, tmp_path, monkeypatch, path, target):
+    monkeypatch.chdir(tmp_path)
+    client.get(path)
+    assert not client.get(path).transferred
+    local = tmp_path / target / "a"
+    local.write_text("local work")
+    with pytest.raises(ValueError, match=f"pass {target} as the target"):
+        client.get(path)
+    assert local.read_text() == "local work"
+    client.get(path, target)
+    assert local.read_bytes() == client.read("in/a").content
+
+
+def test_doubtful_calls_warn_and_proceed(client):
+    client.write("index", BytesIO())
     for call, advice in (
-        (lambda: client.write("a", buffer), "seek"),
-        (lambda: client.update("a", bytes.upper, create=False, expires_in_seconds=5), "touch"),
-        (lambda: client.write("a", "", expires_in_seconds=True), "1 second"),
-        (lambda: client.write("a", "", expires_in_seconds=timedelta()), "never"),
-        (lambda: client.touch("a", int(time.time()) + 60), "timestamp"),
-        (lambda: client.delete("missing", True, missing_ok=True), "by keyword"),
         (lambda: client.list("in/*"), "pattern"),
         (lambda: client.delete_all("in/*"), "pattern"),
         (lambda: client.rename_all("in", "co"), "also selects 'index'"),
-        (lambda: client.rename_all("co/", "done"), "end both"),
     ):
         with pytest.warns(UserWarning, match=advice):
             call()
-    assert [file.path for file in client.list()] == ["a", "codex", "donea"]
+    assert [file.path for file in client.list()] == ["co/a", "codex"]
 
 
 def test_a_warning_points_at_the_caller(servers):
@@ -169,16 +211,16 @@ def test_a_relative_key_of_a_mirror_is_reported(servers):
         client.write("app/port", "80")
         with client.mirror("app/") as mirror:
             for files in mirror, mirror.snapshot():
-                with pytest.warns(UserWarning, match="look up 'app/port'"):
-                    assert files.get("port") is None
+                with pytest.raises(ValueError, match="look up 'app/port'"):
+                    files.get("port")
         client.delete("app/port")
 
 
-def test_the_missing_content_of_stat_warns(client):
+def test_the_missing_content_of_stat_raises_even_in_a_copy(client):
     file = client.stat("in/a")
     assert {file, client.stat("in/a")} == {File(file.version, 5, 0)}
-    with pytest.warns(UserWarning, match=r"use read\(\)"):
-        assert file.text == ""
+    with pytest.raises(ValueError, match=r"use read\(\)"):
+        client.write("a", copy.copy(file).content)
 
 
 @pytest.mark.parametrize("key", ["Content-Type", "ContentType", "content_type"])
@@ -189,8 +231,8 @@ def test_a_header_that_would_not_be_served_warns(client, key):
 
 
 @pytest.mark.parametrize("bound", ["since", "until"])
-def test_a_timestamp_in_place_of_a_version_warns(client, bound):
-    with pytest.warns(UserWarning, match="Unix timestamp"):
+def test_a_timestamp_in_place_of_a_version_raises(client, bound):
+    with pytest.raises(BadRequestError, match="Unix timestamp"):
         client.log(**{bound: int(time.time())})
 
 

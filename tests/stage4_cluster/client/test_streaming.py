@@ -5,7 +5,6 @@ import io
 import mmap
 import random
 import tracemalloc
-from contextlib import nullcontext
 
 import pytest
 
@@ -46,15 +45,14 @@ class Pipe:
         return len(data[:50_000])
 
 
-@pytest.mark.parametrize("size", [0, 10, MIB - 1, MIB, MIB + 1])
+@pytest.mark.parametrize("size", [10, MIB - 1, MIB, MIB + 1])
 def test_content_goes_from_the_position_of_a_file_to_its_end(client, size):
     source, target = io.BytesIO(b"skipped" + LARGE[:size]), io.BytesIO()
     source.seek(7)
-    with pytest.warns(UserWarning, match="seek") if size == 0 else nullcontext():
-        version = client.write("sized", source, expires_in_seconds=1000)
+    version = client.write("sized", source, expires_in_seconds=1000)
     file = client.read_into("sized", target)
     assert target.getvalue() == LARGE[:size]
-    assert (file.version, file.size_bytes, file.content) == (version, size, b"")
+    assert (file.version, file.size_bytes) == (version, size)
     assert file.expires_in_seconds
 
 

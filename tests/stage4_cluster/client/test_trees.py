@@ -71,8 +71,7 @@ def test_single_files_and_default_names(client, source, top, tmp_path, monkeypat
     monkeypatch.chdir(tmp_path)
     assert client.put("source/a b", top).transferred == [f"{top}a b"]
     assert client.put(source).transferred == [f"source/{each}" for each in FILES]
-    with pytest.warns(UserWarning, match="use read"):
-        client.get(f"{top}a b")
+    client.get(f"{top}a b")
     assert (tmp_path / "a b").read_bytes() == b"1"
 
 

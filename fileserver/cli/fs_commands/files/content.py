@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import os
 import re
+import shlex
 import stat
 import sys
 from collections.abc import Callable, Iterator
@@ -40,7 +41,7 @@ def takes_content(command: Callable[..., None]) -> Callable[..., None]:
     def with_content(*arguments: Any, content: str | None, file: Path | None, empty: bool, **options: Any) -> None:
         with ExitStack() as files:
             if file is None:
-                found = _read_input(empty) if content in (None, _STANDARD_INPUT) else _encode(content)
+                found = _read_input(empty) if content in (None, _STANDARD_INPUT) else _encode(content, options["name"])
             elif content is not None:
                 raise click.UsageError("CONTENT and --file can't be combined")
             else:
@@ -50,9 +51,12 @@ def takes_content(command: Callable[..., None]) -> Callable[..., None]:
     return with_content
 
 
-def _encode(content: str) -> bytes:
+def _encode(content: str, name: str) -> bytes:
     if os.path.isfile(content):
-        warn(f'storing the text "{content}"; to store the file of that name, use --file {content}')
+        quoted = shlex.quote(content)
+        if os.path.basename(content) == name.rpartition("/")[2]:
+            fail(f"{quoted} is a local file: store it with --file {quoted}, or pass the text on standard input")
+        warn(f'storing the text "{content}"; to store the file of that name, use --file {quoted}')
     return os.fsencode(content)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import click
 
-from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
@@ -61,6 +61,8 @@ def log(
     if follow:
         cluster.follow_rotations(waits=True)
     with cluster.connected() as client:
+        if mistake := run(describe_timestamp(client.session, since or 0)):
+            fail(mistake)
         encoded = find_name(client, prefix) if prefix else b""
         news = client.watch(encoded, with_content=False) if follow else None
         last_version = (since or 0) - 1
@@ -68,8 +70,6 @@ def log(
             _show(change, author, as_json)
             last_version = change.version
         sys.stdout.flush()
-        if mistake := run(describe_timestamp(client.session, since or 0)):
-            warn(f"warning: {mistake}")
         oldest = 0 if since else run(truncated_at(client.session, encoded))
         if oldest:
             warn(f"warning: {describe_truncation(oldest)}")

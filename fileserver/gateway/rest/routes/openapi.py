@@ -282,7 +282,7 @@ _query: Final = partial(_parameter, "query")
 _required: Final = partial(_query, required=True)
 _header: Final = partial(_parameter, "header")
 _HEADER_PARAMETERS: Final = (
-    _header("Expires-In", "Seconds until the file expires; 0: never; `keep`: preserve its deadline.", _EXPIRY),
+    _header("Expires-In", "Seconds from now, not a Unix time; 0: never; `keep`: preserve the deadline.", _EXPIRY),
     _header(
         "Idempotency-Key",
         "A unique value, such as a UUID. For an hour, repeating the request changes nothing and gets the same result. "
