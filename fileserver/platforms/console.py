@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import select
 import signal
 import stat
 import sys
@@ -116,3 +117,12 @@ else:
 
     def prepare_output() -> None:
         """Leave the standard streams as they are."""
+
+
+def is_reader_gone(stream: TextIO) -> bool:
+    """Return whether the other end of an output pipe is closed. Windows reveals that only to a write."""
+    if sys.platform == "win32":
+        return False
+    poller = select.poll()
+    poller.register(stream, select.POLLOUT)
+    return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))

@@ -6,6 +6,7 @@ skip files. So both conditions are checked around every connection and after eve
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -50,7 +51,7 @@ def _require_permission(client: Client, prefix: Name) -> None:
         shown = prefix.decode(errors="replace")
         raise DeniedError(
             f"the user can't read all of {shown}, so events would be missing: "
-            f"sign in as one with `--read {shown}`, or grant that with `bin/fs users change`, "
+            f"sign in as one with `--read {shlex.quote(shown)}`, or grant that with `bin/fs users change`, "
             "which also needs all the permissions that the user should keep"
         )
 

@@ -23,7 +23,7 @@ from typing import Final, Self, TypeAlias, cast
 from fileserver.client.core.connection import Connection, cluster_in, lacks_leader
 from fileserver.client.core.driver import Channel, Driver, RacingDriver
 from fileserver.client.core.failures import AttemptError, NoConnectionError, NotAServerError, OtherClusterError
-from fileserver.client.errors import DeniedError
+from fileserver.client.errors import DeniedError, ProtocolError
 from fileserver.config import Address
 from fileserver.model.access.users import NOT_SIGNED_IN
 from fileserver.model.errors import Reason
@@ -156,6 +156,8 @@ class Servers:
         user, token = credentials
         try:
             await connection.request(_sign_in(user, token), until - self._driver.now(), _SIGN_IN_SECONDS)
+        except ProtocolError as error:
+            raise NotAServerError(f"{connection.server} isn't the client port of a server: {error}") from error
         except DeniedError as refusal:
             from fileserver.client.guesses.invisible import blame_invisible  # noqa: PLC0415 - only errors need it
 

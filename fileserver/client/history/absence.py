@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -29,22 +30,23 @@ class Absence(NamedTuple):
 async def explain_absence(session: AnySession, name: Name, version: int) -> Absence:
     """Say why a version of a file wasn't found. Versions count the changes of all files, so it may be another's."""
     text = name.decode("utf-8", "replace")
+    quoted = shlex.quote(text)
     if not 0 < version <= status_in(await session.call(GetStatus())).version:
         return Absence(f"there is no version {version} yet")
     try:
         changes = await read_log(session, b"", version, version)
     except GoneError:
-        return Absence(await _cause_without_history(session, name, version), f"see versions {text}")
+        return Absence(await _cause_without_history(session, name, version), f"see versions {quoted}")
     if not changes or changes[0].name != name:
         owner = changes[0].text_name if changes else "another file"  # The log omits what the user may not read.
-        return Absence(f"version {version} is a change of {owner}", f"for those of {text}, see log --name {text}")
+        return Absence(f"version {version} is a change of {owner}", f"for those of {text}, see log --name {quoted}")
     match changes[0].what:
         case "delete":
             return Absence(f"{text} doesn't exist at version {version}: it was deleted then")
         case "expire":
             return Absence(f"{text} doesn't exist at version {version}: it expired then")
         case _:
-            return Absence(f"version {version} of {text} isn't kept", f"see versions {text}")
+            return Absence(f"version {version} of {text} isn't kept", f"see versions {quoted}")
 
 
 async def explain_under_rule(session: AnySession, name: Name, version: int | None) -> Absence | None:

@@ -194,7 +194,7 @@ class Conversation(Generic[RequestT]):
         parser = self.input.parser
         if self.input.has_ended:
             why = f"the last request is incomplete: {parser.why_incomplete}"
-            self._last_reply = self._encode_error(invalid(why)) if parser.in_request else b""
+            self._last_reply = self._encode_error(invalid(why)) if parser.in_request else self._reply_to_end_of_input()
         elif (received_bytes := parser.large_content_bytes) is None:
             if parser.discards_large_content and self._service.access.must_sign_in(self):
                 self.end_with(SIGN_IN_FIRST)
@@ -428,6 +428,10 @@ class Conversation(Generic[RequestT]):
         """End the conversation because the client has sent nothing for ``seconds`` in the middle of a request."""
         why = self.input.parser.why_incomplete
         self.end_with(invalid(f"the request is incomplete, and nothing came for {seconds:g} s: {why}"))
+
+    def _reply_to_end_of_input(self) -> bytes:
+        """Return the last reply for a client that has closed its side between requests."""
+        return b""
 
     def end_slow_watch(self) -> bool:
         """End the conversation with a client that watches and doesn't read. Return False if it isn't watching."""

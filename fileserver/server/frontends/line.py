@@ -90,6 +90,7 @@ _UNSCREENED_BYTES_MAX: Final = PIECE_BYTES // 2
 """How much of a transaction to queue for a client that may write nothing. As much again may be unparsed."""
 _WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
 _NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
+_WATCH_NEEDS_INPUT: Final = encode_error(invalid("the end of the input ends a watch; keep the sending side open"))
 _NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start one with begin"))
 _NO_MEMORY_FOR_LISTING: Final = Busy(Reason.LISTING_MEMORY_FULL, retry_seconds=5)
 
@@ -648,6 +649,10 @@ class LineConversation(Conversation[Request]):
             return False
         self.end_with(WatchTooSlow(self._watch.last_sent))
         return True
+
+    def _reply_to_end_of_input(self) -> bytes:
+        # A closed sending side looks the same as a client that is gone, whose watch mustn't stay.
+        return b"" if self._watch is None else _WATCH_NEEDS_INPUT
 
     def _end_watch(self) -> None:
         if self._watch is not None:

@@ -213,10 +213,10 @@ def test_the_command_can_read_from_the_terminal(alone: Address) -> None:
 
 
 @pytest.mark.parametrize("start", ["job", "job --", "job --wait 5", "--wait=5 job --lease 9", "-- job"])
-def test_options_end_at_the_command(fs: Run, start: str) -> None:
+def test_options_end_at_the_command(alone: Address, start: str) -> None:
     words = ["-h", "db", "--wait", "5m", "--", "--version", "", "--help"]
-    done = fs("lock", *start.split(), "printf", "%s\\n", *words)
-    assert (done.returncode, done.stdout.decode().splitlines()) == (0, words)
+    command = [*MODULE, "--servers", str(alone), "lock", *start.split(), "printf", "%s\\n", *words]
+    assert subprocess.check_output(command, stdin=subprocess.DEVNULL, text=True).splitlines() == words
 
 
 SCRIPT = [str(Path(__file__).parents[3] / "bin/fs")]

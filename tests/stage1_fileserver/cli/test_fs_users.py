@@ -69,7 +69,9 @@ def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     new = fs_as("root", root, "users", "token", "anna").stdout.decode().strip()
     assert one_line(fs_as("anna", anna, "list")) == "there is no such user, or the token is wrong"
     assert fs_as("anna", new, "read", "conf/app").stdout == b"1"
-    assert fs_as("root", root, "users", "change", "anna", "--read", "secret").returncode == 0
+    changed = fs_as("root", root, "users", "change", "anna", "--read", "secret")
+    assert changed.returncode == 0
+    assert b"removed from anna: --read conf/" in changed.stderr
     assert fs_as("anna", new, "read", "secret").stdout == b"1"
     assert fs_as("anna", new, "read", "conf/app").returncode == 2
     assert fs_as("root", root, "users", "remove", "anna").returncode == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
@@ -311,7 +312,8 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
     try:
         return client.purge(name, version)
     except NoSuchFileError as error:
-        raise NoSuchFileError(f"version {version} of {error.name} isn't kept; see versions {error.name}") from None
+        advice = f"see versions {shlex.quote(str(error.name))}"
+        raise NoSuchFileError(f"version {version} of {error.name} isn't kept; {advice}") from None
 
 
 def _purge(client: Client, name: bytes, recursive: bool) -> int | str:

@@ -23,14 +23,14 @@ from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.prefix_mistakes import prefix_warning
-from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings
+from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
 from fileserver.client.access.user_listing import list_users
 from fileserver.client.access.users import permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.session import expect, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
-from fileserver.model.access.users import ANYONE, Permission, Settings
+from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, Permission, Settings
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
@@ -307,16 +307,27 @@ def _exists_already(cluster: ClusterAccess, name: str, token: str, permissions: 
 @_permissions
 @click.pass_obj
 def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> None:
-    """Replace the permissions of a user. The token stays the same."""
+    """Replace the permissions of a user, and list those that were removed. The token stays the same."""
     if not any(permissions.values()) and "requests_per_second" not in permissions:
         raise click.UsageError("say what the user may do, with --read, --write, --admin, --backup or --requests")
     with cluster.connected() as client:
         warnings = []
+        removed = []
         with suppress(BadRequestError, DeniedError, ValueError):  # The change itself reports these better.
+            removed = run(removed_permissions(client.session, name, _as_stored(permissions)))
             warnings = run(promotion_warnings(client.session, name, _as_stored(permissions)))
         client.users.change(name, **permissions)
+    if removed:
+        warn(f"removed from {name}: {' '.join(map(_as_option, removed))}")
     for warning in warnings:
         warn(f"warning: {warning}")
+
+
+def _as_option(permission: Permission) -> str:
+    level, prefix = permission
+    if level in BACKUP_LEVELS:
+        return f"--{level.decode()}"
+    return f"--{level.decode()} {shlex.quote(prefix.decode(errors='replace'))}"
 
 
 @users.command()

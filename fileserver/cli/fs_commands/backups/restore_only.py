@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Mapping
 
@@ -60,11 +61,13 @@ def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: 
     is_folder = not prefix or prefix.endswith(b"/")
     is_into_folder = not target or target.endswith(b"/")
     if is_folder and not is_into_folder:
-        raise click.UsageError(f"--only names a folder, so --into has to end with a slash too: use --into {into}/")
+        meant = shlex.quote(f"{into}/")
+        raise click.UsageError(f"--only names a folder, so --into has to end with a slash too: use --into {meant}")
     if is_into_folder and not is_folder:
-        meant = f"{into}{only.rpartition('/')[2]}"
+        meant = shlex.quote(f"{into}{only.rpartition('/')[2]}")
+        folder = shlex.quote(f"{only}/")
         raise click.UsageError(
-            f"--into replaces all of {only}: use --into {meant}, or --only {only}/ for the files of a folder"
+            f"--into replaces all of {only}: use --into {meant}, or --only {folder} for the files of a folder"
         )
     if into and into != only and looks_misplaced(cluster, into):
         fail(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import click
 
@@ -16,7 +16,7 @@ from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import LoggedChange
+from fileserver.client import Change, LoggedChange, Watch
 from fileserver.client.arguments import check_version
 from fileserver.client.history.former_names import former_name, last_rename
 from fileserver.client.history.log import describe_timestamp, describe_truncation, read_log, truncated_at
@@ -24,9 +24,11 @@ from fileserver.client.results import local_date, versioned
 from fileserver.client.session import run, versions_in
 from fileserver.model.keeping.kept import Version
 from fileserver.model.queries import ListVersions
+from fileserver.platforms.console import is_reader_gone
 from fileserver.protocol.details import json_date
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
+_READER_CHECK_SECONDS = 0.5
 _NOBODY = "-"
 _NOTED_FATES_MAX = 10
 _GAP = "some changes are missing here, because there were too many at once, or the cluster was restored or replaced"
@@ -75,7 +77,7 @@ def log(
             warn(f"warning: {describe_truncation(oldest)}")
         if news is None:
             return
-        for new in news:
+        for new in _while_read(news):
             if new.what == "reset":
                 last_version = (since or 0) - 1  # This may be another cluster, with lower versions.
                 click.echo(_GAP, err=True)
@@ -83,6 +85,13 @@ def log(
                 last_version = new.version
                 _show(LoggedChange(new.version, new.what, new.name, new.size_bytes, 0, new.client), author, as_json)
                 sys.stdout.flush()
+
+
+def _while_read(watch: Watch) -> Iterator[Change]:
+    """Yield changes until the reader of the output has exited, even if nothing is printed that would reveal it."""
+    while not is_reader_gone(sys.stdout):
+        if change := watch.wait(_READER_CHECK_SECONDS):
+            yield change
 
 
 def _show(change: LoggedChange, author: str | None, as_json: bool) -> None:

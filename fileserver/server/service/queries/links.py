@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 
 from fileserver.config import ClusterConfig
@@ -42,7 +43,7 @@ class LinkSigner:
         store = self._backend.store
         if (user := store.users.by_name.get(client)) is not None and client != ANYONE:
             if not user.key:
-                return Invalid(Reason.NO_KEY, (client.decode(),) * 2)
+                return Invalid(Reason.NO_KEY, (client.decode(), shlex.quote(client.decode())))
             name = client
             secret = user.key
         elif client == OPERATOR and not self._is_open(query.name):
