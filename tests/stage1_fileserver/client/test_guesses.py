@@ -2,15 +2,25 @@
 
 import copy
 import ctypes
+import socketserver
 import time
 from array import array
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from io import BytesIO
 from pathlib import PurePosixPath
 
 import pytest
 
-from fileserver.client import BadRequestError, Client, File, LockHeldError, NoSuchFileError, VersionError
+from fileserver.client import (
+    BadRequestError,
+    Client,
+    File,
+    LockHeldError,
+    NoSuchFileError,
+    NotAppliedError,
+    VersionError,
+)
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -252,3 +262,19 @@ def test_locking_data_with_an_expiry_warns(client, caplog):
         with pytest.raises(LockHeldError), client.lock(name, wait_seconds=0.05):
             pass
     assert [message.split()[0] for message in caplog.messages if "isn't marked" in message] == ["session"]
+
+
+def test_signing_in_at_a_web_server_names_the_wrong_port():
+    class Web(socketserver.StreamRequestHandler):
+        def handle(self):
+            self.rfile.readline()
+            self.wfile.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Web) as web, ThreadPoolExecutor(1) as thread:
+        thread.submit(web.serve_forever, 0.01)
+        address = f"127.0.0.1:{web.server_address[1]}"
+        try:
+            with Client(address, auth=("anna", "secret")) as client, pytest.raises(NotAppliedError, match=address):
+                client.write("a", "1")
+        finally:
+            web.shutdown()
