@@ -60,6 +60,14 @@ def journals_of(database: Name) -> list[Name]:
     return [database + suffix for suffix in JOURNAL_SUFFIXES]
 
 
+def how_to_checkpoint(journal: Name) -> str:
+    """Return the advice that empties a journal without losing a transaction, as a phrase that follows a verb."""
+    if journal.endswith(WAL_SUFFIX):
+        return "with PRAGMA wal_checkpoint(TRUNCATE) or by closing it cleanly"
+    # In PERSIST mode, a rollback journal outlasts its connection. SQLite deletes it only when the mode changes.
+    return "with PRAGMA journal_mode=TRUNCATE; PRAGMA journal_mode=DELETE"
+
+
 def files_of(database: Name) -> list[Name]:
     """Return the name of a database, and those that its companions would have."""
     return [database + suffix for suffix in (b"", *_COMPANION_SUFFIXES)]

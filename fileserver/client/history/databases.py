@@ -13,7 +13,14 @@ from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import Name
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ReadRange
-from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, files_of, has_magic_number, journals_of
+from fileserver.model.sqlite_files import (
+    MAGIC_BYTES,
+    database_of,
+    files_of,
+    has_magic_number,
+    how_to_checkpoint,
+    journals_of,
+)
 
 
 async def find_databases(session: AnySession, names: Iterable[Name], earlier: Mapping[Name, int]) -> set[Name]:
@@ -56,7 +63,10 @@ def _split_by_revert(database: Name, journal: Name, *, is_only_at_target: bool) 
         "together: take both, by naming their folder and excluding neither"
     )
     if is_only_at_target:
-        text += "; or stop the program, and checkpoint the database or move that journal away"
+        text += (
+            f"; or stop the program and checkpoint the database, {how_to_checkpoint(journal)}; "
+            "if you no longer need its current content, remove that journal"
+        )
     return SplitDatabaseError(text)
 
 

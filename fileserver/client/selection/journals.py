@@ -27,12 +27,12 @@ from fileserver.model.sqlite_files import (
     database_of,
     files_of,
     has_magic_number,
+    how_to_checkpoint,
     journals_of,
 )
 
 _LISTED_MAX: Final = 20_000
 """In a larger target, it is cheaper to ask for each possible journal."""
-_CHECKPOINT: Final = "checkpoint the database first, with PRAGMA wal_checkpoint(TRUNCATE) or by closing it cleanly"
 
 
 class Side(NamedTuple):
@@ -75,7 +75,8 @@ async def check_source(source: Side, targets: Mapping[bytes, bytes]) -> None:
         if database in heads and any(map(has_magic_number, heads.values())):
             raise SplitDatabaseError(
                 f"nothing was changed: this would separate the SQLite database {source.shown(database)} from its "
-                f"journal {source.shown(journal)}; take both, for example with their whole folder, or {_CHECKPOINT}"
+                f"journal {source.shown(journal)}; take both, for example with their whole folder, or checkpoint "
+                f"the database first, {how_to_checkpoint(journal)}"
             )
 
 
@@ -108,7 +109,7 @@ async def check_target(
         touched = journal if is_touched(journal) else database
         if touched in origins and is_unchanged is not None and await is_unchanged(touched):
             continue
-        advice = f"take both, or {_CHECKPOINT}"
+        advice = f"take both if the source has both, or checkpoint the target's database, {how_to_checkpoint(journal)}"
         if touched == database:
             advice += "; if you no longer need the target's database, remove its journal"
         raise SplitDatabaseError(

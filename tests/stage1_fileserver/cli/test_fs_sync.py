@@ -7,10 +7,12 @@ import os
 import re
 import shutil
 import signal
+import sqlite3
 import stat
 import subprocess
 import zlib
 from base64 import b64encode
+from contextlib import closing
 from pathlib import Path
 
 import anycrc
@@ -89,11 +91,25 @@ def test_a_database_is_never_separated_from_its_journal(fs: Run, client: Client)
         done = fs(*command.split())
         assert (done.returncode, b"checkpoint" in done.stderr) == (3, True), command
         assert command in at_target or b"remove" not in done.stderr
+        assert (b"checkpoint the target's database" in done.stderr) == (command in at_target), command
     assert ([each.version for each in client.list("t/")], contents(Path())) == (
         [each.version for each in before[0]],
         before[1],
     )
     assert not Path("x").exists()
+
+
+@pytest.mark.parametrize("mode", ["wal", "persist"])
+def test_the_advised_checkpoint_ends_the_refusal(fs: Run, mode: str) -> None:
+    with closing(sqlite3.connect("db")) as program, closing(sqlite3.connect("db")) as shell:
+        program.executescript(f"PRAGMA journal_mode={mode}; CREATE TABLE t(x); INSERT INTO t VALUES (7)")
+        refused = fs("put", "db", "t/db")
+        assert refused.returncode == 3
+        shell.executescript(";".join(re.findall(r"PRAGMA [\w=()]+", refused.stderr.decode())))
+        assert fs("put", "db", "t/db").returncode == 0
+    assert fs("get", "t/db", "copy").returncode == 0
+    with closing(sqlite3.connect("copy")) as copy:
+        assert copy.execute("SELECT x FROM t").fetchall() == [(7,)]
 
 
 @pytest.mark.usefixtures("databases")

@@ -257,7 +257,7 @@ def test_reverting_a_database_alone_is_refused_until_its_journal_is_gone(fs, cli
     client.write(f"{database}-wal", bytes.fromhex("377f0682"))
     done = fs("revert", database, option, then)
     assert (done.returncode, client.read(database).text) == (3, "new")
-    assert b"move that journal away" in done.stderr
+    assert b"remove that journal" in done.stderr
     client.delete(f"{database}-wal")
     assert fs("revert", database, option, then).returncode == 0
 

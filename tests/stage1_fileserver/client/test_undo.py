@@ -438,7 +438,7 @@ def test_a_deleted_database_and_its_log_return_only_together(anna, top):
     for name in files:
         with pytest.raises(SplitDatabaseError, match="naming their folder") as refusal:
             anna.undo(top + name, last + 1, only_deletes=True)
-        assert "move that journal away" not in str(refusal.value)
+        assert "remove that journal" not in str(refusal.value)
     assert anna.undo(top, last + 1, only_deletes=True) == 2
     assert contents(anna, top) == files
 
