@@ -18,7 +18,7 @@ import click
 from click.core import ParameterSource
 
 from fileserver.cli.common import AddressList, PathOption, fail, warn
-from fileserver.cli.fs_commands.confirmation import confirm
+from fileserver.cli.fs_commands.confirmation import agrees, confirm
 from fileserver.cli.fs_commands.connection import OPERATOR_NAME, ask_for_token
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
@@ -144,7 +144,7 @@ def _confirmed_authority(servers: Sequence[Address], expected: str | None, secon
         if not is_terminal(sys.stdin):
             fail(f"{unknown}: if that is your cluster's, pass it with --fingerprint, or name the authority with --ca")
         click.echo(unknown, err=True)
-        if not click.confirm("Is that the fingerprint of your cluster's ca.pem?", err=True):
+        if not agrees("Is that the fingerprint of your cluster's ca.pem?"):
             fail("nothing was stored")
     return text
 

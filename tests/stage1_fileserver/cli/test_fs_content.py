@@ -25,6 +25,15 @@ def test_typed_content_ends_with_one_control_d(fs: Run, alone: Address, change: 
     assert fs("read", "in/x").stdout == b"two\nlines\n"
 
 
+def test_control_d_declines_a_question(fs: Run, alone: Address, tmp_path: Path) -> None:
+    fs("write", "asked/x", "precious")
+    empty = tmp_path / "empty"
+    empty.mkdir()
+    status, shown = typed(b"\x04", "fs", "--servers", str(alone), "put", str(empty), "asked/", "--delete")
+    assert (status, "nothing was changed" in shown) == (2, True)
+    assert fs("read", "asked/x").stdout == b"precious"
+
+
 def test_typed_content_needs_no_line_end(fs: Run, alone: Address) -> None:
     assert typed(b"two\nlines\x04", "fs", "--servers", str(alone), "write", "in/x")[0] == 0
     assert fs("read", "in/x").stdout == b"two\nlines"

@@ -74,4 +74,11 @@ def ask(
     elif has_begun and not yes:  # A refusal would claim that nothing was changed.
         fail(f"the copy stopped partway, because a cluster has changed: if it goes on, {finding}", Exit.PARTLY_DONE)
     else:
-        confirm_loss(finding, prompt.question, yes=yes, is_dry_run=is_dry_run, remedy=prompt.remedy)
+        confirm_loss(
+            finding,
+            prompt.question,
+            yes=yes,
+            is_dry_run=is_dry_run,
+            remedy=prompt.remedy,
+            remedy_needs_yes=prompt.remedy == _SAVE_FIRST,
+        )
