@@ -107,6 +107,16 @@ def _dumped_prefixes(rights: Rights, query: Dump) -> tuple[Name, ...]:
     return (query.prefix,) if is_allowed else ()
 
 
+def _subject_of(query: _Collected | Dump) -> Name:
+    return query.name if isinstance(query, ListVersions | FindInstant | PreviewRule | PreviewUndo) else query.prefix
+
+
+def _is_about_one_file(query: _Collected | Dump) -> bool:
+    if isinstance(query, FindInstant | PreviewUndo):
+        return not query.is_prefix
+    return isinstance(query, ListVersions) or (isinstance(query, Dump) and query.version > 0)
+
+
 def _logged(history: History, prefix: Name, versions: range) -> Iterator[Event | None]:
     """Yield the changes with a prefix, and None after each step of the search."""
     if not prefix:
@@ -156,33 +166,52 @@ class Streams:
         if isinstance(query, UserQuery):
             yield from self._reader.list_users(caller, query) if self._store.unfinished_import is None else [IMPORTING]
             return
-        rights = self._access.rights(caller)
-        subject = (
-            query.name if isinstance(query, ListVersions | FindInstant | PreviewRule | PreviewUndo) else query.prefix
-        )
-        prefixes = _dumped_prefixes(rights, query) if isinstance(query, Dump) else rights.readable(subject)
-        if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
-            prefixes = (subject,)
-        if isinstance(query, PreviewRule) and not subject.startswith(rights.admin):
-            prefixes = ()
-        is_file = isinstance(query, ListVersions) or (
-            isinstance(query, FindInstant | PreviewUndo) and not query.is_prefix
-        )
-        is_file |= isinstance(query, Dump) and query.version > 0
         if self._store.unfinished_import is not None:
             yield IMPORTING
-        elif not prefixes or (is_file and prefixes != (subject,)):
-            yield self._access.deny(caller, _TITLES[type(query)], subject)
+        elif not (prefixes := self._permitted(caller, query)):
+            yield self._denial(caller, query)
         elif not isinstance(query, Log | ListRules) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
             yield error
-        elif isinstance(query, Dump) and query.only_settings:
-            yield from self._dump_settings(caller, query)
         elif isinstance(query, Dump):
-            yield from self._dump_version(caller, query) if is_file else self._dump(caller, query, prefixes)
-        elif last := (yield from self._queued(caller, partial(self._collected, caller, query, prefixes))):
+            yield from self._dumped(caller, query)
+        elif last := (yield from self._queued(caller, partial(self._collected, caller, query))):
             yield last  # Only after leaving the queue: the client may not read it for a long time.
 
-    def _collected(self, caller: Caller, query: _Collected, prefixes: tuple[Name, ...]) -> Pages:
+    def _permitted(self, caller: Caller, query: _Collected | Dump) -> tuple[Name, ...]:
+        """Return the prefixes that a query may cover now; none if it is denied.
+
+        Ask again after any wait. Otherwise the reply could show files from after a permission was withdrawn.
+        """
+        rights = self._access.rights(caller)
+        subject = _subject_of(query)
+        if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
+            return (subject,)
+        if isinstance(query, PreviewRule) and not subject.startswith(rights.admin):
+            return ()
+        prefixes = _dumped_prefixes(rights, query) if isinstance(query, Dump) else rights.readable(subject)
+        return () if _is_about_one_file(query) and prefixes != (subject,) else prefixes
+
+    def _denial(self, caller: Caller, query: _Collected | Dump) -> Error:
+        return self._access.deny(caller, _TITLES[type(query)], _subject_of(query))
+
+    def _dumped(self, caller: Caller, query: Dump) -> Stream:
+        prefixes = self._permitted(caller, query)
+        if not prefixes:
+            yield self._denial(caller, query)
+        elif query.only_settings:
+            yield from self._dump_settings(caller, query)
+        elif _is_about_one_file(query):
+            yield from self._dump_version(caller, query)
+        else:
+            yield from self._dump(caller, query, prefixes)
+
+    def _collected(self, caller: Caller, query: _Collected) -> Pages:
+        prefixes = self._permitted(caller, query)
+        if not prefixes:
+            return self._denial(caller, query)
+        return (yield from self._pages_of(caller, query, prefixes))
+
+    def _pages_of(self, caller: Caller, query: _Collected, prefixes: tuple[Name, ...]) -> Pages:
         clock_us = self._backend.clock_us()
         date_us = self._backend.latest_date_us()
         kept = KeptStreams(self._store, self._scheduler, caller.account, clock_us, date_us, prefixes)

@@ -19,7 +19,7 @@ from fileserver.protocol.grammar import GRAMMAR
 from fileserver.server.service.access import describe_change
 from fileserver.server.service.queries.streams import DUMPS_MAX
 from fileserver.store.formats.batches import encode_batch
-from tests.support.fake_backend import OPERATOR_TOKEN, SESSION, Client, Server
+from tests.support.fake_backend import OPERATOR_TOKEN, SECOND_US, SESSION, Client, Server
 from tests.support.protocol.samples import FILE_CHANGES, FOR_MOUNTS, REQUESTS, WITH_RULES, WITH_UPLOAD
 from tests.support.protocol.sessions import DENIED, FILES, OK, SIGN_IN_FIRST, ask, signed_in, user
 from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
@@ -519,3 +519,14 @@ def test_amendments_end_with_the_permission(anna: Client, root: Client) -> None:
     ask(root, b"remove-user anna")
     ask(root, b"delete conf/a")
     assert anna.takes().startswith(b"ERR_DENIED")
+
+
+@pytest.mark.parametrize("query", [b"list conf/", b"dump conf/"])
+def test_a_listing_that_has_waited_needs_its_permission_afterwards(root: Client, anna: Client, query: bytes) -> None:
+    ask(root, b"write conf/token 1 10\r\nx\r\n")
+    root.backend.now_us += 10 * SECOND_US
+    assert ask(anna, query) == b""
+    assert ask(root, b"remove-user anna") == OK
+    ask(root, b"write conf/secret 1\r\nx\r\n")
+    root.backend.tick()
+    assert anna.takes_all().startswith(b"ERR_DENIED")
