@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -125,3 +127,14 @@ def test_a_rejected_increment_changes_nothing(web: Web, path: str, headers: dict
         assert web("POST", f"{path}?incr={amount}", **headers).status == 400
     assert web("POST", f"{path}?incr", b"5", **headers).status == 400
     assert web("GET", path).body == b"0"
+
+
+def test_a_unix_time_is_refused_as_an_expiry(web: Web, path: str) -> None:
+    date = int(time.time()) + 60
+    step = {"do": "write", "path": path.removeprefix("/files/"), "text": "x", "expires_in": date}
+    for answer in (
+        web("PUT", path, b"x", Expires_In=str(date)),
+        web("POST", "/transaction", json.dumps({"steps": [step]}).encode(), Content_Type="application/json"),
+    ):
+        assert (answer.status, b"Unix timestamp" in answer.body) == (400, True), answer.body
+    assert web("GET", path).status == 404
