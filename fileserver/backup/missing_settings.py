@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fileserver.backup.visible_settings import VisibleSettings, settings_for_admin, settings_for_user
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.session import Session, expect
 from fileserver.model.access.domain import Domain
 from fileserver.model.access.revocations import RevokedSecrets
@@ -218,4 +219,4 @@ def _overlaps(prefix: Name, other: Name) -> bool:
 
 
 def _shown(prefix: Name) -> str:
-    return repr(prefix.decode(errors="replace")) if prefix else "all files"
+    return repr(starred(prefix).decode(errors="replace")) if prefix else "all files"

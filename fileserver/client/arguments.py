@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
+from fileserver.client.explicit_prefixes import explicit_prefix, refuse_starred_target
 from fileserver.client.results import LiteralPath
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
@@ -170,6 +171,11 @@ def encode_prefix(prefix: AnyName) -> bytes:
 def encode_nonempty_prefix(prefix: AnyName) -> bytes:
     """Encode the prefix of a request that must not select all files."""
     return encode_name(encode_prefix(prefix) if isinstance(prefix, os.PathLike) else prefix)
+
+
+def encode_explicit_prefix(prefix: AnyName) -> bytes:
+    """Encode the prefix of files to delete, rename or purge, which must say that it is one."""
+    return explicit_prefix(encode_nonempty_prefix(prefix))
 
 
 def encode_client(name: bytes | str) -> bytes:
@@ -396,8 +402,9 @@ def folder_target_error(name: bytes, folder: bytes) -> ValueError:
 
 def rename_all_command(prefix: AnyName, target: AnyName) -> commands.RenameAll:
     """Return the command that replaces a prefix."""
-    old = encode_nonempty_prefix(prefix)
+    old = encode_explicit_prefix(prefix)
     new = encode_nonempty_prefix(target)
+    refuse_starred_target(encode_nonempty_prefix(prefix), new)
     if old.endswith(b"/") != new.endswith(b"/"):
         folders = tuple(each.removesuffix(b"/").decode(errors="replace") + "/" for each in (old, new))
         raise BadRequestError(f"only one of the prefixes ends with '/': for a folder, call rename_all{folders!r}")

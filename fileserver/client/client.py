@@ -321,7 +321,10 @@ class Client:
         return run(self._core.rename_all(prefix, target))
 
     def delete_all(self, prefix: AnyName) -> int:
-        """Delete up to 5,000 files with a prefix at one instant, and return their number."""
+        """Delete up to 5,000 files with a prefix, such as ``"shop/"`` or ``"shop*"``, at one instant.
+
+        Return their number. ``"shop"`` raises BadRequestError, because it would include ``shopping/``.
+        """
         return run(self._core.delete_all(prefix))
 
     def info(self, name: AnyName, *, at: When | None = None) -> FileInfo:

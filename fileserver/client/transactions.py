@@ -17,6 +17,7 @@ from fileserver.client.arguments import (
     check_version,
     copy_command,
     delete_command,
+    encode_explicit_prefix,
     encode_name,
     encode_nonempty_prefix,
     increment_command,
@@ -260,7 +261,7 @@ class _Changes:
 
     def delete_all(self, prefix: AnyName) -> None:
         """Delete all files with a prefix."""
-        self._add(DeleteAll(encode_nonempty_prefix(prefix)))
+        self._add(DeleteAll(encode_explicit_prefix(prefix)))
 
 
 class Transaction(_Changes):

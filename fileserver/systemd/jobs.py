@@ -240,11 +240,23 @@ def plan_copy(prefix: str, arguments: Sequence[str]) -> Job:
     return job
 
 
+def has_copy(prefix: str) -> bool:
+    """Return whether a copy of exactly this prefix is installed."""
+    return (service.UNITS / f"{_copy_name(prefix)}.service").exists()
+
+
+def is_copy_job() -> bool:
+    """Return whether this process is an installed copy, as the environment from its unit shows."""
+    return os.environ.get("XDG_CONFIG_HOME", "").partition("@")[0] == f"/var/lib/{_COPY}"
+
+
+def _copy_name(prefix: str) -> str:
+    return f"{_COPY}@{_instance(prefix, '{}/')}" if prefix else _COPY
+
+
 def copy_job(prefix: str, arguments: Sequence[str]) -> Job:
     """Return the copy to a standby, without checking the machine."""
-    name = _COPY
-    if prefix:
-        name += f"@{_instance(prefix, '{}/')}"
+    name = _copy_name(prefix)
     job = Job(name, _COPY, {}, [])
     _, standby = job.logins
     state = [str(each.path.parent.relative_to("/var/lib")) for each in job.logins]

@@ -13,6 +13,7 @@ from contextlib import closing
 from typing import Final
 
 from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.results import Change, ListedFile
 from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.session import Reply, run, status_in
@@ -49,9 +50,10 @@ def current_state(client: Client, prefix: Name) -> SavedPosition:
 def _require_permission(client: Client, prefix: Name) -> None:
     if not run(may_read_all(client.session, prefix)):
         shown = prefix.decode(errors="replace")
+        permission = shlex.quote(starred(prefix).decode(errors="replace"))
         raise DeniedError(
             f"the user can't read all of {shown}, so events would be missing: "
-            f"sign in as one with `--read {shlex.quote(shown)}`, or grant that with `bin/fs users change`, "
+            f"sign in as one with `--read {permission}`, or grant that with `bin/fs users change`, "
             "which also needs all the permissions that the user should keep"
         )
 

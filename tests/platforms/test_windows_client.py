@@ -136,7 +136,7 @@ def test_the_other_commands_work(windows, quintet_cluster, tmp_path):
         "du",
         "backup saved",
         "rm a/d",
-        "restore saved --only a/d",
+        "restore saved --only a/d --exact",
         "members",
         "verify",
         "top --json",

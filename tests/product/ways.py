@@ -159,6 +159,9 @@ class Blocking(Way):
     def delete_all(self, folder):
         self.call("delete_all", folder)
 
+    def purge_all(self, prefix):
+        self.call("purge_all", prefix)
+
     def rename_all(self, folder, target):
         self.call("rename_all", folder, target)
 

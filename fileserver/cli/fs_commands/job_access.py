@@ -20,6 +20,7 @@ from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
 from fileserver.client.access.provisioning import state_of_secret
 from fileserver.client.access.users import User
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.options import setting, variable_for
 from fileserver.client.session import Session, run
 from fileserver.config import Address
@@ -50,14 +51,14 @@ class Need:
     @property
     def rights(self) -> dict[str, Any]:
         """The permission as arguments for `Users.add`."""
-        return {self.level: True if self.prefix is None else [self.prefix]}
+        return {self.level: True if self.prefix is None else [starred(self.prefix)]}
 
     def is_all_of(self, user: User) -> bool:
         """Return whether a user has this permission and no other."""
         granted = {
-            "read": [*user.read],
-            "write": [*user.write],
-            "admin": [*user.admin],
+            "read": [*map(starred, user.read)],
+            "write": [*map(starred, user.write)],
+            "admin": [*map(starred, user.admin)],
             "backup_keys" if user.backup_keys else "backup": user.backup,
         }
         return {level: value for level, value in granted.items() if value} == self.rights

@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple
 
 from fileserver.client.access.prefix_settings import PrefixSettings, read_settings
 from fileserver.client.core.messages import expect
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.history.past import AnySession
 from fileserver.model.access.users import GET, LEVELS, Rights, is_within
 from fileserver.model.files import Name
@@ -205,4 +206,4 @@ def _documents(documents: Mapping[Name, Mapping[str, str]], move: Move) -> Itera
 
 
 def _shown(prefix: Name) -> str:
-    return path_of(prefix).decode(errors="replace") or "all files"
+    return path_of(starred(prefix)).decode(errors="replace") or "all files"

@@ -6,6 +6,7 @@ print(client.users.add("anna", read=["conf/"], write=["conf/app/"]))
 
 from __future__ import annotations
 
+import builtins
 import secrets
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -17,11 +18,21 @@ from fileserver.client.arguments import AnyName, encode_client, encode_prefix, w
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError, DeniedError
+from fileserver.client.explicit_prefixes import explicit_prefix, is_plain_prefix, prefix_to_remove
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers
 from fileserver.model.access import users
-from fileserver.model.access.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
+from fileserver.model.access.users import (
+    BACKUP,
+    BACKUP_KEYS,
+    BACKUP_LEVELS,
+    LEVELS,
+    REQUESTS,
+    TOKEN,
+    Permission,
+    hash_token,
+)
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
 from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
 
@@ -95,7 +106,8 @@ class AsyncUsers:
     ) -> str:
         """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
 
-        ``read``, ``write`` and ``admin`` are lists of prefixes. Without a token, the user needs a certificate.
+        ``read``, ``write`` and ``admin`` are lists of prefixes, such as ``"photos/"`` or ``"nightly*"``. Without a
+        token, the user needs a certificate.
         """
         if token is not None:
             await self._checked(name, token, is_key=False)
@@ -103,10 +115,8 @@ class AsyncUsers:
             token = random_token()
         else:
             token = ""
-        settings = [
-            *permission_settings(read, write, admin, backup=backup, backup_keys=backup_keys),
-            token_setting(token),
-        ]
+        permissions = requested_permissions(read, write, admin, backup=backup, backup_keys=backup_keys)
+        settings = [*await self._permission_lines(name, permissions), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=False)
@@ -124,10 +134,15 @@ class AsyncUsers:
         requests_per_second: int | None = None,
     ) -> None:
         """Replace all permissions if any are given, and the limit if there is one."""
-        settings = permission_settings(read, write, admin, backup=backup, backup_keys=backup_keys)
+        permissions = requested_permissions(read, write, admin, backup=backup, backup_keys=backup_keys)
+        settings = await self._permission_lines(name, permissions)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=True)
+
+    async def _permission_lines(self, name: str, typed: Sequence[Permission]) -> builtins.list[bytes]:
+        permissions = await explicit_permissions(self._session, name, typed)
+        return [level if level in BACKUP_LEVELS else b"%b %b" % (level, prefix) for level, prefix in permissions]
 
     async def new_token(self, name: str, *, token: str | None = None, keep_old_seconds: int = 0) -> str:
         """Replace a user's token by a given or random one, and return that. The old one works for some more seconds."""
@@ -187,7 +202,10 @@ class AsyncUsers:
     async def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Replace both limits for the files with a prefix. A limit that is 0 or omitted is removed."""
         limits = whole_number("bytes_max", bytes_max), whole_number("files_max", files_max)
-        await self._session.call(Proposal((SetQuota(encode_prefix(prefix), *limits),)))
+        typed = encode_prefix(prefix)
+        stored = () if is_plain_prefix(typed) else [each.prefix for each in await self.quotas()]
+        encoded = explicit_prefix(typed, stored) if any(limits) else prefix_to_remove(typed, stored)
+        await self._session.call(Proposal((SetQuota(encoded, *limits),)))
 
 
 class Users:
@@ -219,7 +237,8 @@ class Users:
     ) -> str:
         """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
 
-        ``read``, ``write`` and ``admin`` are lists of prefixes. Without a token, the user needs a certificate.
+        ``read``, ``write`` and ``admin`` are lists of prefixes, such as ``"photos/"`` or ``"nightly*"``. Without a
+        token, the user needs a certificate.
         """
         return run(
             self._core.add(
@@ -312,18 +331,28 @@ def random_key() -> str:
     return secrets.token_hex(_KEY_BYTES)
 
 
-def permission_settings(*levels: Prefixes, backup: bool, backup_keys: bool) -> list[bytes]:
-    """Return the settings for the prefixes of each level, and for backups."""
-    settings: list[bytes] = []
+def requested_permissions(*levels: Prefixes, backup: bool, backup_keys: bool) -> list[Permission]:
+    """Return the permissions for the prefixes of each level, as they were typed, and for backups."""
+    permissions: list[Permission] = []
     for level, prefixes in zip(LEVELS, levels, strict=True):
         if isinstance(prefixes, str | bytes):
             raise BadRequestError(f"the prefixes must be a list, such as [{prefixes!r}]")
-        settings += (b"%b %b" % (level, encode_prefix(prefix)) for prefix in prefixes)
+        permissions += ((level, encode_prefix(prefix)) for prefix in prefixes)
     if backup_keys:
-        settings.append(BACKUP_KEYS)
+        permissions.append((BACKUP_KEYS, b""))
     elif backup:
-        settings.append(BACKUP)
-    return settings
+        permissions.append((BACKUP, b""))
+    return permissions
+
+
+async def explicit_permissions(session: AnySession, name: str, typed: Sequence[Permission]) -> tuple[Permission, ...]:
+    """Return a user's new permissions as they will be stored. Raises BadRequestError if a prefix is unclear."""
+    stored: set[bytes] = set()
+    if not all(is_plain_prefix(prefix) for _, prefix in typed):
+        encoded = encode_client(name)
+        listed = expect(answers.Users, await session.call(ListUsers(is_complete=True))).users
+        stored = {prefix for user in listed if user.name == encoded for _, prefix in user.permissions}
+    return tuple(dict.fromkeys((level, explicit_prefix(prefix, stored)) for level, prefix in typed))
 
 
 def token_setting(token: str, salt: bytes | None = None) -> bytes:

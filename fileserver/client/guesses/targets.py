@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from fileserver.client.arguments import folder_target_error, warn
+from fileserver.client.arguments import folder_target_error
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, NoSuchFileError
@@ -69,17 +69,6 @@ async def refuse_existing_file(session: Session, folder: bytes) -> None:
     with suppress(NoSuchFileError, BadRequestError):  # A user of the folder may not be allowed to look at this name.
         await session.call(Stat(name))
         raise ValueError(f"a path as a prefix means a folder, but {name.decode()!r} is a file: pass its name as a str")
-
-
-async def warn_of_siblings(session: Session, prefix: bytes) -> None:
-    """Warn if a prefix without a trailing slash names a folder, but also selects files outside of it."""
-    if not await _has_files(session, prefix + b"/"):
-        return
-    entries = files_in(await session.call(ListFiles(prefix, limit=2, with_details=True, with_folders=True)))
-    siblings = [name.decode() for name, _ in entries if name != prefix + b"/"]
-    if siblings:
-        text = prefix.decode()
-        warn(f"the prefix {text!r} also selects {siblings[0]!r}: pass {text + '/'!r} for the folder alone")
 
 
 async def _has_files(session: Session, folder: bytes) -> bool:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, Protocol
 from fileserver.client.arguments import DateOfAge, When, check_when
 from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, UnknownPastError
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.results import Instant
 from fileserver.client.session import status_in
 from fileserver.model.answers import FoundInstant
@@ -197,7 +198,7 @@ async def _explained(
         folder = name
         if not is_prefix and b"/" in name:
             folder = name[: name.rfind(b"/") + 1]
-        command = f"bin/fs keep {shlex.quote(folder.decode('utf-8', 'replace'))} --days 30"
+        command = f"bin/fs keep {shlex.quote(starred(folder).decode('utf-8', 'replace'))} --days 30"
         text = (
             f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "
             f"{error.version} on; to keep them in future, run {command}"

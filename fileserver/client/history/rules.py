@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fileserver.client.errors import BadRequestError, DataLossError, DeniedError, NoSuchFileError
+from fileserver.client.explicit_prefixes import explicit_prefix, is_plain_prefix, prefix_to_remove, starred
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect, rule_set_in
 from fileserver.model.answers import Removals
@@ -22,6 +23,15 @@ if TYPE_CHECKING:
 async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:
     """Return the rules that apply to any name with a prefix."""
     return rule_set_in(await session.call(ListRules(prefix, with_protection=True)))
+
+
+async def rule_prefix(session: AnySession, typed: Name, *, ends_rule: bool = False) -> Name:
+    """Return the prefix of the rule that a user means. Raises BadRequestError if that is unclear."""
+    if is_plain_prefix(typed):
+        return typed
+    rules = (await list_rules(session, typed)).rules
+    stored = {prefix for rule in rules for prefix in (rule.prefix, *rule.protection.unlocked)}
+    return prefix_to_remove(typed, stored) if ends_rule else explicit_prefix(typed, stored)
 
 
 async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = False) -> Removals:
@@ -45,7 +55,7 @@ async def describe_loss(session: AnySession, change: SetRule) -> str | None:
     if not removals.versions:
         return None
     versions = "1 version" if removals.versions == 1 else f"{removals.versions} versions"
-    where = path_of(change.name).decode(errors="replace") or "all files"
+    where = path_of(starred(change.name)).decode(errors="replace") or "all files"
     return f"this permanently removes {versions} ({removals.size_bytes} bytes) from {where}"
 
 

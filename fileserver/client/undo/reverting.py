@@ -17,6 +17,7 @@ import attrs
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import BadRequestError, ClientError, GoneError
+from fileserver.client.explicit_prefixes import explicit_prefix
 from fileserver.client.file_revert import Streamer, refuse_loss
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently
@@ -76,7 +77,7 @@ class RevertResult(NamedTuple):
 
 async def revert_for_user(
     session: Session,
-    prefix: Name,
+    typed: Name,
     at: When,
     exclude: str | Iterable[str],
     lock: BaseHeldLock | None,
@@ -85,6 +86,7 @@ async def revert_for_user(
     allows_loss: bool,
 ) -> int:
     """Do the ``revert_all`` of the Python clients, which log what the number of reverted files doesn't tell."""
+    prefix = explicit_prefix(typed)
     async with nullcontext(session) if lock is None else fenced(session, lock) as writer:
         result = await revert_all(writer, prefix, at, exclude, skips_unknown=skips_unknown, allows_loss=allows_loss)
     result.plan.changes.log_warnings()

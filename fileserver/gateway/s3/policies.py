@@ -13,6 +13,7 @@ import re
 import shlex
 from typing import Any, Final, NamedTuple
 
+from fileserver.client.explicit_prefixes import starred
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import GET, LIST, Permission
@@ -191,7 +192,8 @@ def _refuse_public_writes(statement: dict[str, Any], bucket: str) -> None:
         return
     keys = [each.partition("/")[2] for each in _strings("Resource", statement.get("Resource", ""))]
     prefix = max(keys, key=len).rstrip("*")  # The advice mustn't open more than the policy would.
-    command = shlex.join([as_typed("bin/fs"), "users", "add", "anyone", "--write", f"{bucket}/{prefix}"])
+    permission = starred(f"{bucket}/{prefix}".encode(errors="replace")).decode()
+    command = shlex.join([as_typed("bin/fs"), "users", "add", "anyone", "--write", permission])
     why = (
         "This policy would let everybody write, but a policy can only allow reading, as `mc anonymous set download` "
         f"does. If you do want everybody to read and write, run `{command}`. A standalone server removes that "

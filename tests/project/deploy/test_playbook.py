@@ -192,7 +192,7 @@ def test_the_playbook_shows_warnings_and_resumes_an_interrupted_setup(make_machi
     playbook.variables |= {
         "quintet_users": {"shop": "--write invoices/", "anyone": "--read photos/"},
         "quintet_rules": {},
-        "quintet_quotas": {"photos": "--files 5"},
+        "quintet_quotas": {"/photos/": "--files 5"},
     }
     assert playbook.run([machine], "--skip-tags", "servers").count("Users") == 2
     shown = "".join(task for task in playbook.output.split("TASK [") if task.startswith("Show"))

@@ -38,7 +38,7 @@ def test_a_backup_with_too_many_settings_fails_and_displaces_no_other(
         client.write("a", "content")
         assert fs("backup", *options).returncode == 0
         noted = client.status()["last_backup"]
-        client.keep("x" * 150)
+        client.keep("x" * 150 + "*")
         failed = fs("backup", *options)
         assert (failed.returncode, client.status()["last_backup"]) == (5, noted)
         assert b"can't be restored as a whole" in failed.stderr

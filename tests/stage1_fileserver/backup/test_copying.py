@@ -255,7 +255,7 @@ def test_comparing_rules_does_not_go_through_all_of_them_for_each_one(source, ta
         return Counting(await rules_of(copier, side))
 
     monkeypatch.setattr(RuleCopier, "_rules_of", counting_rules_of)
-    target.keep(top, days=1), target.keep(top + "1", days=9)
+    target.keep(top, days=1), target.keep(top + "1*", days=9)
     for number in range(5):
         source.keep(f"{top}{number}/", days=2)
     pair = Pair(source.session, target.session, top.encode(), deletes=True)

@@ -75,7 +75,7 @@ def test_every_refusal_names_the_way_out(fs, client):
     client.users.set_quota("shop/", bytes_max=20)
     for line in (
         *("purge shop/a", "purge -r shop", "purge shop/a --version=1", "write shop/b more"),
-        *("keep shop/ --off", "keep shop/ --days=29", "keep shop/ --versions=9", "keep shop/a --leave-out"),
+        *("keep shop/ --off", "keep shop/ --days=29", "keep shop/ --versions=9", "keep shop/a* --leave-out"),
     ):
         done = fs(*line.split())
         assert done.returncode == 2, line

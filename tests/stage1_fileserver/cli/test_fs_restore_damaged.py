@@ -153,8 +153,8 @@ def test_only_reports_the_damage_among_the_chosen_files(file, directory):
     rot(directory / "files/c d")
     for backup in file, directory:
         with cluster() as (client, fs):
-            assert fs("restore", backup, "--skip-damaged", "--only", "b").returncode == 0
-            done = fs("restore", backup, "--skip-damaged", "--only", "c")
+            assert fs("restore", backup, "--skip-damaged", "--only", "b*").returncode == 0
+            done = fs("restore", backup, "--skip-damaged", "--only", "c*")
             assert (done.returncode, left_out(done), contents(client)) == (5, ["c d"], {"b": FILES["b"]})
             with pytest.raises(NoSuchFileError):
                 client.read("c d")
@@ -170,7 +170,7 @@ def test_a_corrupt_name_spares_the_versions_of_other_files(file, line):
         assert client.read("k/log", version=3).content == b"one"
 
 
-@pytest.mark.parametrize("options", [(), ("--only", "f39")])
+@pytest.mark.parametrize("options", [(), ("--only", "f39*")])
 def test_a_file_without_an_index_warns_of_unverified_content(file, options):
     file.write_bytes(flipped(backup_of(LARGE, has_index=False), 1_500_000))
     with cluster() as (client, fs):
@@ -198,9 +198,9 @@ def test_a_false_checksum_does_not_make_a_restored_file_differ(file):
         archive.write(b"DUMP 1 1 1\r\nFILE 1 1 0 a @7 %b\r\nx\r\nEND\r\n" % attributes)
         archive.finish()
     with cluster() as (client, fs):
-        assert fs("restore", file, "--only", "a").returncode == 0
+        assert fs("restore", file, "--only", "a*").returncode == 0
         assert ETAG_ATTRIBUTE not in client.info("a").attributes
-        assert fs("restore", file, "--only", "a").returncode == 0
+        assert fs("restore", file, "--only", "a*").returncode == 0
 
 
 def test_an_intact_copy_does_not_pass_for_restored_after_a_damaged_one(originals, directory):

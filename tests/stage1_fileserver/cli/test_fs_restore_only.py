@@ -81,7 +81,7 @@ def backup(backups: Path, request: pytest.FixtureRequest) -> Path:
 def client(alone: Address) -> Iterator[Client]:
     with Client([alone]) as client:
         for first in {file.name[:1] for file in client.list()}:
-            client.delete_all(first)
+            client.delete_all(first + b"*")
         yield client
 
 
@@ -144,7 +144,7 @@ def test_a_database_is_not_restored_without_its_log_silently(
     assert (done.returncode, re.findall(r"the backup also has (\S+),", done.stderr.decode())) == (3, ["app/db-wal"])
     assert (b"keep the cluster's app/db-wal" in done.stderr) == has_own_log
     live = files_of(client)
-    assert restore("app/db", "--into", "app/old").returncode == 0, "the advice"
+    assert restore("app/db*", "--into", "app/old").returncode == 0, "the advice"
     both = {f"app/old{suffix}": (saved[f"db{suffix}"], {}) for suffix in ("", "-journal", "-wal")}
     assert files_of(client) == live | both
     assert restore("app/x", "--exact").returncode == 0
@@ -254,10 +254,10 @@ def test_a_folder_whose_time_has_changed_is_no_conflict(only: Run, client: Clien
 @pytest.mark.parametrize(
     ("words", "names"),
     [
-        ("docs/a", "docs/a docs/a.old"),
+        ("docs/a*", "docs/a docs/a.old"),
         ("docs/a --exact", "docs/a"),
         ("docs/a --exact --into b", "b"),
-        ("docs/a --into docs/a/b", "docs/a/b docs/a/b.old"),
+        ("docs/a* --into docs/a/b", "docs/a/b docs/a/b.old"),
         ("docs2/ --into docs2/docs2/", "docs2/docs2/a"),
         ("sub/ --into=", "docs/a"),
         ("docs/void/ --into x/", "x/"),
@@ -272,14 +272,17 @@ def test_what_is_chosen_and_where_it_goes(only: Run, client: Client, words: str,
 @pytest.mark.parametrize(
     ("words", "status", "advice"),
     [
-        ("--only a", 1, "no file whose path begins with 'a'"),
+        ("--only docs", 2, "use 'docs/' for the folder, or 'docs*'"),
+        ("--only docs/a", 2, "add --exact"),
+        ("--only docs* --into old*", 2, "use 'old' as the target"),
+        ("--only a*", 1, "no file whose path begins with 'a'"),
         ("--only /docs/", 1, "without / in front"),
         ("--only files/docs/", 1, "without files/ in front"),
-        ("--only docs/*", 1, "not a pattern"),
-        ("--only docs/deleted", 1, "only kept versions"),
+        ("--only docs/*.txt*", 1, "not a pattern"),
+        ("--only docs/deleted*", 1, "only kept versions"),
         ("--only docs --exact", 1, "no file named 'docs'"),
         ("--only docs/ --into old", 2, "--into old/"),
-        ("--only docs/a --into old/", 2, "--into old/a"),
+        ("--only docs/a* --into old/", 2, "--into old/a"),
         ("--only docs/ --into /tmp/restore/", 2, "looks like a local path"),
         ("--only docs/a --exact --into ./a", 2, "looks like a local path"),
         ("--only docs/ --check", 2, "--dry-run"),
@@ -307,7 +310,7 @@ def test_different_files_are_replaced_only_when_asked(only: Run, client: Client)
     assert (done.returncode, done.stdout.splitlines()[-1]) == (3, b"4 restored, 4 skipped")
     assert (done.stderr.count(b": not restored"), b"--overwrite" in done.stderr) == (4, True)
     assert files_of(client) == DOCS | before
-    lines = [*map(json.loads, only("docs/a", "--json").stdout.splitlines())]
+    lines = [*map(json.loads, only("docs/a*", "--json").stdout.splitlines())]
     assert (lines[0], lines[-1]["skipped"]) == ({"action": "skip", "path": "docs/a"}, 2)
     assert only("docs/", "--overwrite").stdout.endswith(b"4 restored, 4 unchanged\n")
     assert files_of(client) == DOCS | {"docs/a": (b"red", {"colour": "red", "mode": "0100600"})}, "it stays private"
@@ -329,16 +332,16 @@ def test_times_to_live_and_the_flags_of_memcached_come_back(only: Run, client: C
 def test_a_name_becomes_both_a_file_and_a_folder_only_if_it_was(only: Run, client: Client) -> None:
     client.write("docs/a/inner", b"")
     client.write("sub", b"")
-    for prefix, why in (("docs/a", b"docs/a: it is a folder now"), ("sub/", b"sub/docs/a: sub is a file now")):
+    for prefix, why in (("docs/a*", b"docs/a: it is a folder now"), ("sub/", b"sub/docs/a: sub is a file now")):
         done = only(prefix, "--overwrite")
         assert (done.returncode, why in done.stderr) == (5, True)
-    for words in ("both --exact", "both/", "both --into two"):
+    for words in ("both --exact", "both/", "both* --into two"):
         assert only(*words.split()).returncode == 0
     assert names_in(client) == ["both", "both/x", "docs/a.old", "docs/a/inner", "sub", "two", "two/x"]
 
 
 def test_a_path_that_would_be_too_long_fails_alone(only: Run, client: Client) -> None:
-    done = only("docs/a", "--into", "x" * 1024)
+    done = only("docs/a*", "--into", "x" * 1024)
     assert (done.returncode, b"shorter --into" in done.stderr, names_in(client)) == (5, True, ["x" * 1024])
 
 
@@ -419,7 +422,7 @@ class Racing(PrintedReport):
 def test_a_concurrent_write_is_never_replaced(
     fs: Run, backups: Path, client: Client, equal: str, contested: str, overwrites: bool
 ) -> None:
-    fs("restore", backups / "latest", "--only", equal)
+    fs("restore", backups / "latest", "--only", equal, "--exact")
     report, prefix = Racing(), equal[:6].encode()
     report.race = partial(client.write, contested, b"theirs")
     with opened(backups / "latest") as source:

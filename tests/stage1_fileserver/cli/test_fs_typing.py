@@ -199,14 +199,10 @@ def test_sizes(fs, client, typed, size):
     fs("quota", "q/", "--none")
 
 
-def test_a_prefix_that_is_no_folder_gets_a_warning(fs):
-    done = fs("quota", "shop", "--files", "1")
-    assert done.returncode == 0
-    assert one_line(done).endswith("such as shop2/; if you mean a folder, and not a file or a lock, use shop/")
-    assert lines(fs("quota", "shop", "--none")) == []
-    token = fs(*shlex.split("users add anna --admin '' --write shop --read 'a/*' --read log- --read b/"))
-    warnings = [line for line in token.stderr.decode().splitlines() if line.startswith("warning: ")]
-    assert ["no wildcard" in warnings[0], "--write shop also covers" in warnings[1], len(warnings)] == [True, True, 2]
+def test_a_star_within_a_prefix_gets_a_warning(fs):
+    token = fs(*shlex.split("users add anna --admin '' --write 'shop*' --read 'a/*/b/' --read log- --read b/"))
+    (warning,) = [line for line in token.stderr.decode().splitlines() if line.startswith("warning: ")]
+    assert "a/*/b/ the * is no wildcard" in warning
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUINTET_TOKEN", token.stdout.decode())
         removed = fs("--user", "anna", "users", "remove", "--all")

@@ -54,12 +54,12 @@ def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     fs("write", "conf/app", "1")
     fs("write", "secret", "1")
     anna = (
-        fs_as("root", root, "users", "add", "anna", "--read", "conf/", "--write", "conf/anna").stdout.decode().strip()
+        fs_as("root", root, "users", "add", "anna", "--read", "conf/", "--write", "conf/anna*").stdout.decode().strip()
     )
     assert fs_as("root", root, "users", "remove", "anyone").returncode == 0
     listed = fs_as("root", root, "users").stdout.decode().splitlines()
     undated = [line.partition(" set 2")[0] for line in listed]
-    assert undated == ["anna read conf/", "anna write conf/anna", "anna token", "root admin ''", "root token"]
+    assert undated == ["anna read conf/", "anna write conf/anna*", "anna token", "root admin ''", "root token"]
     assert fs("read", "conf/app").returncode == 2
     assert fs_as("anna", anna, "read", "conf/app").stdout == b"1"
     assert fs_as("anna", anna, "write", "conf/anna", "1").returncode == 0
@@ -69,7 +69,7 @@ def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     new = fs_as("root", root, "users", "token", "anna").stdout.decode().strip()
     assert one_line(fs_as("anna", anna, "list")) == "there is no such user, or the token is wrong"
     assert fs_as("anna", new, "read", "conf/app").stdout == b"1"
-    changed = fs_as("root", root, "users", "change", "anna", "--read", "secret")
+    changed = fs_as("root", root, "users", "change", "anna", "--read", "secret*")
     assert changed.returncode == 0
     assert b"removed from anna: --read conf/" in changed.stderr
     assert fs_as("anna", new, "read", "secret").stdout == b"1"

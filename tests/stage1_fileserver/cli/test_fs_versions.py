@@ -226,7 +226,7 @@ def test_an_unknown_past_is_refused_before_anything_changes(fs, client, tmp_path
 
 
 def test_reverting_a_folder_can_be_tried_and_undone(fs, ok, client):
-    client.keep("re")
+    client.keep("re*")
     empty = client.write("re2", "neighbour")
     with client.transaction() as transaction:
         for name in "changed", "deleted", "same":
@@ -251,7 +251,7 @@ def test_reverting_a_folder_can_be_tried_and_undone(fs, ok, client):
 @pytest.mark.parametrize("option", ["--at", "--version"])
 def test_reverting_a_database_alone_is_refused_until_its_journal_is_gone(fs, client, option):
     database = f"sqlite{option}/db"
-    client.keep(database)
+    client.keep(f"{database}*")
     then = client.write(database, "old")
     client.write(database, "new")
     client.write(f"{database}-wal", bytes.fromhex("377f0682"))
@@ -328,7 +328,7 @@ def test_keep_warns_of_a_prefix_that_protects_nothing(fs, client, prefix):
 
 @pytest.mark.full
 def test_purge(fs, ok, client):
-    client.keep("p")
+    client.keep("p*")
     first, second, current = (client.write("p2", content) for content in "abc")
     with client.transaction() as transaction:
         for number in range(PURGED_AT_ONCE):

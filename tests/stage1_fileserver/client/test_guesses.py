@@ -149,15 +149,8 @@ def test_get_without_a_target_replaces_no_local_file(client, tmp_path, monkeypat
 
 
 def test_doubtful_calls_warn_and_proceed(client):
-    client.write("index", BytesIO())
-    for call, advice in (
-        (lambda: client.list("in/*"), "pattern"),
-        (lambda: client.delete_all("in/*"), "pattern"),
-        (lambda: client.rename_all("in", "co"), "also selects 'index'"),
-    ):
-        with pytest.warns(UserWarning, match=advice):
-            call()
-    assert [file.path for file in client.list()] == ["co/a", "codex"]
+    with pytest.warns(UserWarning, match="pattern"):
+        assert client.list("in/*") == ()
 
 
 def test_a_warning_points_at_the_caller(servers):

@@ -88,7 +88,7 @@ def test_an_old_journal_never_appears_next_to_an_open_database(database, fs, cli
     client.write(f"{folder}db-journal", b"SQLite would roll this back")
     assert fs("backup", tmp_path / "backup").returncode == 0
     client.delete(f"{folder}db-journal")
-    command = "restore", tmp_path / "backup", "--only", f"{folder}db-journal"
+    command = "restore", tmp_path / "backup", "--only", f"{folder}db-journal", "--exact"
     assert (fs(*command).returncode, client.list(f"{folder}db-journal")) == (5, ())
     assert database.execute("select n from rows").fetchall() == [(1,)]
     database.close()

@@ -108,21 +108,21 @@ def test_one_server_was_left_on_the_old_release(browser: Browser, previous_relea
 
 def test_users_and_quotas_are_shown_as_text(browser: Browser, aged: AgedCluster) -> None:
     with aged.client(UPGRADED) as root:
-        root.users.add(MARKUP, write=[MARKUP], requests_per_second=50)
-        root.users.set_quota(MARKUP, bytes_max=2048)
+        root.users.add(MARKUP, write=[f"{MARKUP}*"], requests_per_second=50)
+        root.users.set_quota(f"{MARKUP}*", bytes_max=2048)
         root.write(f"{MARKUP}/a", b"12345")
     with signed_in(browser, aged, UPGRADED, "root", aged.token) as page:
         page.get_by_role("link", name="Admin").click()
         users = page.get_by_role("region", name="Users").get_by_role("listitem")
-        expect(users.first).to_contain_text(re.compile(f"{MARKUP}write {MARKUP}Token set .* 50 requests/s"))
+        expect(users.first).to_contain_text(re.compile(rf"{MARKUP}write {MARKUP}\*Token set .* 50 requests/s"))
         expect(users.filter(has_text="root")).to_contain_text(re.compile(r"set .*\b20\d\d\b"))
-        expect(rows_of(page, "Quotas")).to_have_text([re.compile(f"{MARKUP}5 bytes of 2.0 .*B1")])
+        expect(rows_of(page, "Quotas")).to_have_text([re.compile(rf"{MARKUP}\*5 bytes of 2.0 .*B1")])
         expect(page.locator("main img")).to_have_count(0)
 
 
 def test_a_reader_sees_sizes_and_is_offered_no_changes(browser: Browser, aged: AgedCluster) -> None:
     with aged.client(UPGRADED) as root:
-        token = root.users.add("anna", read=["shop/", "team/report"], write=["anna/"])
+        token = root.users.add("anna", read=["shop/", "team/report*"], write=["anna/"])
         for name in ("anna/notes", "team/report", "team/secret/plans"):
             root.write(name, b"12345")
         with signed_in(browser, aged, UPGRADED, "anna", token) as page:

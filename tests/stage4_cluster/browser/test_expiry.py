@@ -148,7 +148,7 @@ def test_undoing_the_deletion_of_permanent_files_mentions_no_expiry(page: Page, 
 
 
 def test_a_file_that_replaces_its_permanent_successor_is_not_silently_permanent(page: Page, client: Client) -> None:
-    client.keep("reused")
+    client.keep("reused*")
     client.write("reused", "secret", expires_in_seconds=100)
     client.delete("reused")
     client.write("reused", "successor")

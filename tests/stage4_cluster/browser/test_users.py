@@ -101,7 +101,7 @@ def test_a_refused_user_can_be_corrected(page, operator):
         ("an na", "my docs/", "can't contain spaces"),
         ("..", "my docs/", "just dots"),
         ("anna", "", "Choose a bucket or All files"),
-        ("anna", "docs/*", "isn't a folder"),
+        ("anna", "*", "isn't a folder"),
         ("anna", "s3://docs/", "isn't a folder"),
         ("root", "my docs/", "already a user named root"),
     ):

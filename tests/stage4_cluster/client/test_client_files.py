@@ -155,7 +155,7 @@ def test_fs_describes_a_cluster_as_json(tmp_path):
             "users": 0,
             "quotas": 0,
         }
-        (tmp_path / "token").write_bytes(fs("users", "add", "anna", "--admin", "", "--read", "a b").stdout)
+        (tmp_path / "token").write_bytes(fs("users", "add", "anna", "--admin", "", "--read", "a b*").stdout)
         listed = fs("--user", "anna", "--token-file", tmp_path / "token", "users", "--json")
         users = {each["name"]: each for each in map(json.loads, listed.stdout.splitlines())}
         assert users["anna"].items() >= {"read": ["a%20b"], "admin": [""], "has_token": True}.items()

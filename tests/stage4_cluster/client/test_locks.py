@@ -140,15 +140,15 @@ def restricted():
 def test_a_user_with_only_the_locks_prefix_and_a_quota(restricted, make_client, name, files_max):
     cluster, admin = restricted
     user = f"user{len(admin.users.list())}"
-    token = admin.users.add(user, write=[name])
-    admin.users.set_quota(name, files_max=files_max)
+    token = admin.users.add(user, write=[f"{name}*"])
+    admin.users.set_quota(f"{name}*", files_max=files_max)
     with make_client(cluster.servers, auth=(user, token)) as one, Client(cluster.servers, auth=(user, token)) as two:
         take_turns([one, one, two], name)
 
 
 def test_a_full_quota_is_an_error(cluster, client, plain, name):
     with Client(cluster.servers, auth=cluster.operator) as admin:
-        admin.users.set_quota(name, files_max=1)
+        admin.users.set_quota(f"{name}*", files_max=1)
     plain.write(f"{name}other", "")
     with pytest.raises(BadRequestError, match="quota"):
         taker(client, name)()

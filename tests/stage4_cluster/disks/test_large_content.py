@@ -469,7 +469,7 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
     for name in ("b", "c-lost", "d"):
         assert (tmp_path / "series/latest/files" / name).read_bytes() == files[name]
 
-    status, said = fs(copied, "restore", str(nightly), "--only", "a")
+    status, said = fs(copied, "restore", str(nightly), "--only", "a*")
     assert (status, "a lost: not in this backup" in said) == (5, True)
     (earlier := tmp_path / "earlier").write_bytes(complete)
     status, said = fs(cluster, "restore", str(earlier), "--only", "", "--overwrite")

@@ -59,7 +59,7 @@ async def test_a_certificate_signs_in(make_cluster: MakeCluster, certificates: P
     anna = client_context(TlsFiles(certificates / "anna.pem", certificates / "anna.key", certificates / "ca.pem"))
     cluster.tls = client_context(stranger)
     await cluster.start()
-    await trio.to_thread.run_sync(lambda: add_root(cluster, stranger, read=["conf/"], write=["conf/anna"]))
+    await trio.to_thread.run_sync(lambda: add_root(cluster, stranger, read=["conf/"], write=["conf/anna*"]))
 
     def ask(context: ssl.SSLContext, method: str, path: str, **headers: str) -> tuple[int, bytes]:
         with closing(HTTPSConnection("127.0.0.1", cluster.port(1) + 100, context=context, timeout=30)) as client:

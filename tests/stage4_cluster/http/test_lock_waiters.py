@@ -23,8 +23,8 @@ def test_waiting_needs_no_history_but_a_permission_to_write():
     with testing.cluster(history_bytes=0) as cluster, Client(cluster.servers, auth=cluster.operator) as operator:
         web = web_of(cluster)
         operator.users.add("root", admin=[""])
-        writer = f"Bearer anna.{operator.users.add('anna', write=['job'])}"
-        reader = f"Bearer bob.{operator.users.add('bob', read=['job'])}"
+        writer = f"Bearer anna.{operator.users.add('anna', write=['job*'])}"
+        reader = f"Bearer bob.{operator.users.add('bob', read=['job*'])}"
         operator.users.remove("anyone")
         assert web("POST", "/locks/job?expires_in=1", Authorization=writer).status == 201
         token = web("POST", WAITING, Authorization=writer).json["token"]
@@ -67,7 +67,7 @@ def test_thousands_of_waiters_join_and_leave_while_their_entries_vanish():
     async def churn(web):
         waiters = asyncio.gather(*(wait_repeatedly(web.port, number) for number in range(4000)))
         while not (await asyncio.wait([waiters], timeout=6))[0]:
-            await asyncio.to_thread(web, "DELETE", "/files?prefix=job.waiting-0")
+            await asyncio.to_thread(web, "DELETE", "/files?prefix=job.waiting-0*")
         await waiters
 
     with testing.cluster() as cluster:

@@ -38,7 +38,7 @@ def test_permissions_and_limits_apply_to_long_lines(make_cluster: MakeCluster) -
     with Client(f"127.0.0.1:{cluster.port(1)}") as anyone:
         token = anyone.users.add("root", admin=[""])
     with Client(f"127.0.0.1:{cluster.port(1)}", auth=("root", token)) as admin:
-        admin.users.change("anyone", read=["open"])
+        admin.users.change("anyone", read=["open*"])
         with text_client(memcached_port(cluster)) as client:
             replies = client.ask(b"get secret" + b" open" * 2500 + b"\r\n").splitlines()
             assert [reply.split()[0] for reply in replies] == [b"CLIENT_ERROR"]

@@ -54,7 +54,7 @@ async def test_all_servers_say_who_changed_what(make_cluster: MakeCluster, monke
     assert run_program(*fs, "users", "revoke", "--all").returncode == 0
     assert run_program(*fs, "members", "add", "--no-vote", 7, "127.0.0.1:7").returncode == 0
     with client_of(cluster, 1, auth=("root", token)) as root:
-        root.users.add("last", read=["a"])
+        root.users.add("last", read=["a*"])
     made_before = datetime.now(UTC)
 
     await cluster.start(3)
@@ -90,14 +90,14 @@ async def test_a_restart_repeats_nothing_and_writes_what_a_crash_has_lost(make_c
     await cluster.start()
     with client_of(cluster, 1) as client:
         for name in "abc":
-            client.keep(name)
+            client.keep(f"{name}*")
     await cluster.stop(1)
     path = cluster.place(1) / "audit.log"
     path.write_bytes(path.read_bytes()[:-20])
     for name, expected in (("d", "abcd"), ("e", "abcde")):
         await cluster.start()
         with client_of(cluster, 1) as client:
-            client.keep(name)
+            client.keep(f"{name}*")
         assert "".join(each["name"] for each in await changes_until(cluster, 1, name)) == expected
         await cluster.stop(1)
 
@@ -110,7 +110,7 @@ async def test_other_lines_push_out_no_change(make_cluster: MakeCluster) -> None
     names = [f"user-{number}" for number in range(120)]  # More than other events get in a minute.
     for name in names:
         with client_of(cluster, 1, auth=("root", token)) as root:
-            root.users.add(name, read=["a"])
+            root.users.add(name, read=["a*"])
     await cluster.stop(1)
     for pattern in ("audit.log", "audit.log*"):
         assert [each["name"] for each in lines_of(cluster, 1, pattern) if "entry" in each] == ["root", *names]
@@ -139,7 +139,7 @@ async def test_every_server_keeps_the_lines_about_locks_and_purges(make_cluster:
         for server_id in (1, 2, 3) * 30:  # These sign-ins rotate each log.
             with operator_of(server_id) as other:
                 other.exists("vault/a")
-        client.keep("last")
+        client.keep("last*")
     events = ["object lock set", "legal hold released", "governance bypassed", "rule locked", "unlocked"]
     for server_id in (1, 2, 3):
         changes = await changes_until(cluster, server_id, "last")
@@ -153,7 +153,7 @@ async def test_a_server_says_which_entries_a_snapshot_has_replaced(make_cluster:
     await cluster.same_everywhere()
     await cluster.stop(3)
     with client_of(cluster, 1) as client:
-        client.keep("missed")
+        client.keep("missed*")
         index = int((await changes_until(cluster, 1, "missed"))[-1]["entry"].split("/")[1])
 
         async def is_compacted() -> bool:
@@ -164,7 +164,7 @@ async def test_a_server_says_which_entries_a_snapshot_has_replaced(make_cluster:
         await eventually("the logs no longer have the rule", is_compacted)
         await cluster.start(3)
         await cluster.same_everywhere()
-        client.keep("seen")
+        client.keep("seen*")
     assert [each["name"] for each in await changes_until(cluster, 3, "seen")] == ["seen"]
     first, _, last = next(each for each in lines_of(cluster, 3) if "entries" in each)["entries"].split()
     assert int(first) <= index <= int(last)
@@ -176,7 +176,7 @@ async def test_recover_is_recorded_once(make_cluster: MakeCluster) -> None:
     for name in "abc":
         await cluster.start()
         with client_of(cluster, 1) as client:
-            client.keep(name)
+            client.keep(f"{name}*")
         changes = await changes_until(cluster, 1, name)
         await cluster.stop(1)
         if name == "a":

@@ -167,7 +167,7 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
         }
         (shop / "tools/close").write_text("later")
     new.run(anna, "quintet-fs rm shop/prices.json")
-    new.run(anna, "quintet-fs restore /backups/recovered --only shop/prices.json --into shop/wrong.json")
+    new.run(anna, "quintet-fs restore /backups/recovered --only shop/prices.json --exact --into shop/wrong.json")
     new.run(job, saving)
     with Client(new.address, auth=anna) as client:
         found = [client.read(f"shop/{name}").content for name in ("video", "tools/close", "wrong.json")]

@@ -73,7 +73,7 @@ async def test_kept_versions_fill_the_disk(mount: Mount, aged: AgedCluster, tmp_
     assert parts[str(UPGRADED)]["kept"] == "117M"
     assert int(parts[str(RESTARTED)]["kept"].removesuffix("M")) > 96 // 2
 
-    aged.fs(UPGRADED, "keep shop/catalogue --days 30 --lock")
+    aged.fs(UPGRADED, "keep shop/catalogue* --days 30 --lock")
     assert "keep PREFIX --unlock" in await until_health_says(aged, "is full, and locked retention holds", 4)
     aged.fs(UPGRADED, "--user operator keep shop/catalogue --unlock")
     aged.fs(UPGRADED, "purge shop/catalogue")

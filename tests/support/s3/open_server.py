@@ -22,6 +22,6 @@ def files(server):
     with Client(server.servers, auth=server.operator) as client:
         client.users.remove_all()
         for prefix in {each.path[0] for each in client.list()}:
-            client.delete_all(prefix)
+            client.delete_all(f"{prefix}*")
         client.write("b/k", b"old")
         yield client

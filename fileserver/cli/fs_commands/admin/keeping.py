@@ -24,7 +24,7 @@ from fileserver.cli.fs_commands.admin.rule_changes import (
     set_rule,
     warn_unless_members_restricted,
 )
-from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_folder
+from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_of_odd_prefix
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -46,11 +46,11 @@ from fileserver.client.history.former_names import (
 from fileserver.client.history.log import newest_events
 from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names
 from fileserver.client.history.past import leave_out_command
-from fileserver.client.history.rules import list_rules
+from fileserver.client.history.rules import list_rules, rule_prefix
 from fileserver.client.results import ruled
 from fileserver.client.session import run, versions_in
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.commands import SetRule
+from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import is_too_long
@@ -108,6 +108,8 @@ def keep(
     --yes. Only an admin of PREFIX can change its rule, and a locked rule can only be lengthened. On a terminal, keep
     also asks before it protects versions.
 
+    PREFIX must be empty, or end in one of / - _ . : *
+
     S3 calls a retention rule versioning.
     """
     has_limits = days is not None or versions is not None
@@ -129,10 +131,11 @@ def keep(
         if prefix is None:
             _list_rules(client, as_json)
             return
-        name = encode_prefix(os.fsencode(prefix))
+        typed = encode_prefix(os.fsencode(prefix))
         if unlocks:
-            _unlock(client, name, yes=yes, as_json=as_json)
+            _unlock(client, typed, yes=yes, as_json=as_json)
             return
+        name = run(rule_prefix(client.session, typed, ends_rule=is_off))
         if is_off:
             change = SetRule(name, int(RuleState.ENDED))
         elif is_left_out:
@@ -145,12 +148,13 @@ def keep(
             else:
                 _apply(client, change, locks=locks, yes=yes, as_json=as_json)
         if not is_off:
-            warn_unless_folder("the rule for", prefix)
+            warn_of_odd_prefix("the rule for", prefix)
 
 
-def _unlock(client: Client, prefix: bytes, *, yes: bool, as_json: bool) -> None:
+def _unlock(client: Client, typed: bytes, *, yes: bool, as_json: bool) -> None:
+    prefix = run(rule_prefix(client.session, typed))
     confirm_unlock(prefix, yes=yes)
-    client.unlock(prefix)
+    client.unlock(typed)
     warn(f"versions in {shown_prefix(prefix)} are no longer protected; purge removes them for good")
     if as_json:
         print_json(changed=True)
@@ -174,7 +178,7 @@ def _apply(client: Client, change: SetRule, *, locks: bool, yes: bool, as_json: 
         changed = False
     elif change.state == RuleState.SUSPENDED:
         confirm_change(client, change, yes=yes)
-        client.leave_out(change.name)
+        run(client.session.call(Proposal((change,))))
     else:
         set_rule(client, change, locks=locks, yes=yes)
     if locks:

@@ -25,12 +25,13 @@ from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import permission_settings
+from fileserver.client.access.users import explicit_permissions, requested_permissions
 from fileserver.client.arguments import encode_client, encode_prefix
+from fileserver.client.explicit_prefixes import explicit_prefix, prefix_to_remove, starred
 from fileserver.client.session import expect, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
-from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, Permission, Settings
+from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, LEVELS, Permission
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
@@ -95,20 +96,28 @@ def _permissions(command: Callable[..., None]) -> Any:
         command(*arguments, permissions=permissions, **others)
         for level, prefixes in given.items():
             for prefix in prefixes:
-                warn_unless_folder(f"--{level}", prefix)
+                warn_of_odd_prefix(f"--{level}", prefix)
 
     return with_permissions
 
 
-def warn_unless_folder(subject: str, prefix: str) -> None:
-    """Warn of a prefix that was probably meant as a folder."""
+def warn_of_odd_prefix(subject: str, prefix: str) -> None:
+    """Warn of a prefix that probably covers no files."""
     if warning := prefix_warning(subject, prefix):
         warn(f"warning: {warning}")
 
 
 def shown_prefix(prefix: bytes) -> str:
     """Return a prefix as it can be typed."""
-    return visible(shown(prefix.decode("utf-8", "replace"))) or "''"
+    return _shown_name(starred(prefix)) or "''"
+
+
+def _shown_name(name: bytes) -> str:
+    return visible(shown(name.decode("utf-8", "replace")))
+
+
+def _shown_public(level: str, prefix: bytes) -> str:
+    return _shown_name(prefix) if level == "get-file" else shown_prefix(prefix)
 
 
 @click.group(invoke_without_command=True)
@@ -117,7 +126,8 @@ def shown_prefix(prefix: bytes) -> str:
 def users(cluster: ClusterAccess, as_json: bool) -> None:
     """List or manage users, their permissions and their secrets.
 
-    PREFIX can be empty, which means all files: '' in a shell. conf/ doesn't include the file conf, nor conf2/x.
+    PREFIX is a folder such as conf/, or '' for all files. 'conf*' covers every path that begins with conf, including
+    conf2/x. The star is optional after one of - _ . :
 
     The permissions "anyone get" and "anyone list" come from bucket policies. Change them with an S3 client.
 
@@ -150,7 +160,7 @@ def _list_users(client: Client, as_json: bool) -> None:
         if own := listing.secrets.get(user.name):
             _print_secrets(name, own, has_token=user.has_token)
     for level, prefix in listing.public:
-        print(_ANYONE, level, shown_prefix(prefix))
+        print(_ANYONE, level, _shown_public(level, prefix))
 
 
 def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
@@ -254,7 +264,7 @@ def set_user(
         is_first = _check_first_user(client, name, permissions)
         wanted = WantedUser(
             name,
-            _as_stored(permissions),
+            _as_stored(client, name, permissions),
             permissions.get("requests_per_second"),
             has_token=not certificate and name != _ANYONE,
             token=chosen,
@@ -280,19 +290,21 @@ def set_user(
         warn(as_typed(_STILL_OPEN))
 
 
-def _as_stored(permissions: dict[str, Any]) -> tuple[Permission, ...]:
+def _as_stored(client: Client, name: str, permissions: dict[str, Any]) -> tuple[Permission, ...]:
     prefixes = [permissions[level] for level in ("read", "write", "admin")]
-    lines = permission_settings(*prefixes, backup=permissions["backup"], backup_keys=permissions["backup_keys"])
-    return Settings.parse(b"\n".join(lines)).permissions or ()
+    typed = requested_permissions(*prefixes, backup=permissions["backup"], backup_keys=permissions["backup_keys"])
+    return run(explicit_permissions(client.session, name, typed))
 
 
 def _exists_already(cluster: ClusterAccess, name: str, token: str, permissions: dict[str, Any]) -> bool:
     """Sign in as a user, and return whether it has these permissions."""
     options = cluster.client_options()._replace(auth=(name, token))
     with suppress(DeniedError), Client(**options._asdict()) as client:
+        wanted = _as_stored(client, name, permissions)
+        granted = {level: {prefix for each, prefix in wanted if each == level} for level in LEVELS}
         return any(
             user.name == name
-            and all({*getattr(user, it)} == {*map(encode_prefix, permissions[it])} for it in ("read", "write", "admin"))
+            and all({*getattr(user, level.decode())} == granted[level] for level in LEVELS)
             and user.backup == (permissions["backup"] or permissions["backup_keys"])
             and user.backup_keys == permissions["backup_keys"]
             # Without --requests, the user may have got the limit of the folder's admin.
@@ -314,8 +326,9 @@ def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> No
         warnings = []
         removed = []
         with suppress(BadRequestError, DeniedError, ValueError):  # The change itself reports these better.
-            removed = run(removed_permissions(client.session, name, _as_stored(permissions)))
-            warnings = run(promotion_warnings(client.session, name, _as_stored(permissions)))
+            wanted = _as_stored(client, name, permissions)
+            removed = run(removed_permissions(client.session, name, wanted))
+            warnings = run(promotion_warnings(client.session, name, wanted))
         client.users.change(name, **permissions)
     if removed:
         warn(f"removed from {name}: {' '.join(map(_as_option, removed))}")
@@ -327,7 +340,7 @@ def _as_option(permission: Permission) -> str:
     level, prefix = permission
     if level in BACKUP_LEVELS:
         return f"--{level.decode()}"
-    return f"--{level.decode()} {shlex.quote(prefix.decode(errors='replace'))}"
+    return f"--{level.decode()} {shlex.quote(starred(prefix).decode(errors='replace'))}"
 
 
 @users.command()
@@ -436,12 +449,12 @@ def _remove(client: Client, name: str, *, if_exists: bool) -> bool:
 def _warn_of_public_files(client: Client) -> None:
     """Warn that buckets' policies, although listed under anyone, stay when that user is removed."""
     with suppress(DeniedError):
-        by_bucket: dict[bytes, set[bytes]] = {}
-        for _, prefix in client.users.public():
-            by_bucket.setdefault(bucket_of(prefix), set()).add(prefix)
+        by_bucket: dict[bytes, set[str]] = {}
+        for level, prefix in client.users.public():
+            by_bucket.setdefault(bucket_of(prefix), set()).add(_shown_public(level, prefix))
         for prefixes in by_bucket.values():
             others = f", like {len(prefixes) - 1:,} more in that bucket," if len(prefixes) > 1 else ""
-            first = shown_prefix(min(prefixes))
+            first = min(prefixes)
             warn(f"warning: {first} stays public{others} until you delete its bucket's policy with an S3 client")
 
 
@@ -460,6 +473,8 @@ def quota(
     A quota limits the total of all files whose names begin with PREFIX. Each line of the list shows the prefix, the
     bytes used and allowed, and the files used and allowed. A limit of 0 means unlimited. Omitted limits are unchanged.
     Kept versions count like files; keep shows their share.
+
+    PREFIX must be empty, or end in one of / - _ . : *
     """
     cluster.act_as_admin()
     with cluster.connected() as client:
@@ -474,14 +489,15 @@ def quota(
             raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
         changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
     if not is_none:
-        warn_unless_folder("the quota for", prefix)
+        warn_of_odd_prefix("the quota for", prefix)
     if as_json:
         print_json(changed=changed)
 
 
-def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | None, *, removes: bool) -> bool:
+def _change_quota(client: Client, typed: bytes, size: int | None, files: int | None, *, removes: bool) -> bool:
     """Set or remove a quota, and return whether that was a change."""
-    old = next((each for each in client.users.quotas() if each.prefix == prefix), None)
+    quotas = {each.prefix: each for each in client.users.quotas()}
+    old = quotas.get(prefix_to_remove(typed, quotas) if removes else explicit_prefix(typed, quotas))
     old_size, old_files = (old.bytes_max, old.files_max) if old else (0, 0)
     if size is None:
         size = old_size
@@ -494,5 +510,5 @@ def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | 
     is_same = (size, files) == (old_size, old_files)
     if is_same and expect(Status, run(client.session.call(GetRights()))).values["is_admin"]:  # Others are denied below.
         return False
-    client.users.set_quota(prefix, bytes_max=size, files_max=files)
+    client.users.set_quota(typed, bytes_max=size, files_max=files)
     return True

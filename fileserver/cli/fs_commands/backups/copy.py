@@ -28,6 +28,7 @@ from fileserver.cli.fs_commands.watchdog import staying_connected
 from fileserver.cli.terminal import one_line
 from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.explicit_prefixes import explicit_prefix, is_plain_prefix
 from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.session import rule_set_in, run
 from fileserver.config import Address
@@ -54,7 +55,11 @@ from raftnode.network.tls.files import TlsFiles
 )
 @click.option("--to-cert", type=PathOption(), metavar="FILE", help="A client certificate with its key, for --to-ca.")
 @click.option("--follow", is_flag=True, help="Keep sending changes until stopped.")
-@click.option("--delete", is_flag=True, help="Delete files that exist only on the target.")
+@click.option(
+    "--delete",
+    is_flag=True,
+    help="Delete files that exist only on the target. PREFIX must be empty, or end in one of / - _ . : *",
+)
 @click.option("--check", is_flag=True, help="Only list the differences, and exit with 1 if there are any.")
 @click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
 @click.option("--service", is_flag=True, help="With --follow, run under systemd, also after a reboot. Requires root.")
@@ -104,6 +109,8 @@ def copy(
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
     tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
+    if delete:
+        prefix = _mirrored_prefix(prefix, installs=service)
     if service:
         _install(cluster, targets, tls, prefix, follows=follow, as_json=as_json)
         return
@@ -134,6 +141,22 @@ def copy(
                 run(_copy_once(pair, bar, yes=yes, is_dry_run=is_dry_run, as_json=as_json))
         except WrongSource as error:
             fail(str(error))
+
+
+def _mirrored_prefix(typed: str, *, installs: bool) -> str:
+    """Return the prefix for ``--delete``, without its star. An installed job's prefix means just what it says."""
+    encoded = os.fsencode(typed)
+    if is_plain_prefix(encoded):
+        return typed
+    if not support.needs_linux("--service"):
+        from fileserver.systemd import jobs  # noqa: PLC0415 - it takes time, and few need it
+
+        is_stored = jobs.has_copy(typed) if installs else jobs.is_copy_job()
+        if is_stored:
+            return typed
+    with explained_errors():
+        explicit_prefix(encode_prefix(encoded))
+    return typed.removesuffix("*")
 
 
 def _warn_of_plain_disks(source: Client, target: Client) -> None:

@@ -47,7 +47,10 @@ from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNREL
 @click.option("--check", is_flag=True, help="Only check that FILE is a complete and undamaged backup.")
 @click.option("--skip-damaged", is_flag=True, help="Report and skip the damaged parts of FILE, and exit with status 5.")
 @click.option(
-    "--only", metavar="PREFIX", multiple=True, help="Restore only the files with this prefix, into a live cluster."
+    "--only",
+    metavar="PREFIX",
+    multiple=True,
+    help="Restore only the files with this prefix, such as shop/ or 'shop*', into a live cluster.",
 )
 @click.option("--exact", is_flag=True, help="With --only, treat PREFIX as the full path of one file.")
 @click.option("--into", metavar="PREFIX", help="With --only, restore under this prefix instead.")

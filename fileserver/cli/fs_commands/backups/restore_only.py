@@ -19,8 +19,9 @@ from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import looks_misplaced, why_odd
 from fileserver.cli.terminal import one_line
-from fileserver.client import Client, ClientError
+from fileserver.client import BadRequestError, Client, ClientError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.explicit_prefixes import explicit_prefix, refuse_starred_target
 from fileserver.client.history.databases import find_databases
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
@@ -56,7 +57,12 @@ class _Report(PrintedReport):
 def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: bool) -> Choice:
     """Return the files that the options name. Refuse an ``--into`` that would garble their names."""
     with explained_errors():
-        prefix = path_of(encode_prefix(os.fsencode(only)))
+        name = encode_prefix(os.fsencode(only))
+        if not is_exact:
+            refuse_starred_target(name, os.fsencode(into or ""))
+            name = _restored_prefix(name)
+            only = only.removesuffix("*")
+        prefix = path_of(name)
         target = prefix if into is None else path_of(encode_prefix(os.fsencode(into)))
     is_folder = not prefix or prefix.endswith(b"/")
     is_into_folder = not target or target.endswith(b"/")
@@ -74,6 +80,13 @@ def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: 
             f"--into names a place in the cluster, but {into} {why_odd(into)}: restore into a folder, and then use get"
         )
     return Choice(prefix, target, is_exact)
+
+
+def _restored_prefix(typed: bytes) -> bytes:
+    try:
+        return explicit_prefix(typed)
+    except BadRequestError as error:
+        raise BadRequestError(f"{error}; for a single file, add --exact") from None
 
 
 def restore_only(
@@ -138,7 +151,8 @@ def _warnings_of_journals(
         # Restoring the journal alone could put it next to a newer database.
         warnings[journal] = (
             f"the backup also has {path_in_backup(name)}, without which SQLite may find the backup's database outdated "
-            "or damaged: to get both, leave out --exact and --overwrite, and restore --into an unused name"
+            "or damaged: to get both, end the prefix with a star, leave out --exact and --overwrite, "
+            "and restore --into an unused name"
         )
         if journal in is_chosen:
             warnings[journal] += (

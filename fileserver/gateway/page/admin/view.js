@@ -1,6 +1,6 @@
 /** The view for admins: the users, the busiest clients and folders, the locks, what is public, and the quotas. */
 
-import { shownPath } from "../files/paths.js";
+import { shownPath, starred } from "../files/paths.js";
 import { element, setText } from "../parts/elements.js";
 import { count, rate, size } from "../parts/format.js";
 import { UserList } from "../users/list.js";
@@ -52,7 +52,7 @@ export class AdminView {
       "Everybody may": (each) => each.level,
     }),
     quotas: new Table("Quotas", "There are no quotas.", {
-      Prefix: (each) => prefixOf(each.prefix),
+      Prefix: (each) => prefixOf(starred(each.prefix)),
       Size: (each) => share(each.bytes, each.bytes_max, size),
       Files: (each) => share(each.files, each.files_max, count),
     }),

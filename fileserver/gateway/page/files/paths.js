@@ -45,3 +45,8 @@ export function whyInvalidPath(path) {
   const bytes = new TextEncoder().encode(path).length;
   return bytes > PATH_BYTES_MAX ? `The path has ${bytes} bytes; at most ${PATH_BYTES_MAX} are possible.` : null;
 }
+
+/** Return the prefix of a setting as it is typed: with a star, unless it is empty or ends in a separator. */
+export function starred(prefix) {
+  return /(^|[/_.:-])$/.test(prefix) ? prefix : `${prefix}*`;
+}

@@ -1,7 +1,7 @@
 /** Shows a folder's retention rule and what it costs, and lets admins change it. As in S3, it is called versioning. */
 
 import { isBucket } from "../buckets/requests.js";
-import { shownPath } from "../files/paths.js";
+import { shownPath, starred } from "../files/paths.js";
 import { ask, attempt, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
@@ -38,7 +38,7 @@ export function describeRule({ rule, own, hasInner }, noun) {
   const inner = hasInner ? ", except in some parts of it" : "";
   if (!rule && own) return `Versioning was turned off. This ${noun} still has ${cost(own)}.`;
   if (!rule) return `Versioning is off for this ${noun}${inner}.`;
-  const where = rule.prefix === "" ? "of all files" : `in ${shownPath(rule.prefix)}`;
+  const where = rule.prefix === "" ? "of all files" : `in ${shownPath(starred(rule.prefix))}`;
   // The server reports 0 to users who may read only a part of what the rule covers.
   const held = rule.prefix === own?.prefix || rule.kept_versions ? `: ${cost(rule)}` : "";
   if (rule.state === "suspended") return `Versioning ${where} is suspended${held}.`;

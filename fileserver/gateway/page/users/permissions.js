@@ -1,6 +1,6 @@
 /** A user's permissions, `{level, prefix}` each: how they are shown, compared and edited. */
 
-import { asFolder, shownPath } from "../files/paths.js";
+import { asFolder, shownPath, starred } from "../files/paths.js";
 import { Combobox } from "../parts/combobox.js";
 import { element, setText } from "../parts/elements.js";
 import { icon, iconButton } from "../parts/icons.js";
@@ -18,7 +18,7 @@ const MEANINGS = {
 
 /** "write shop/", "admin all files". */
 export function describePermission({ level, prefix }) {
-  return `${level} ${shownPath(prefix) || "all files"}`;
+  return `${level} ${shownPath(starred(prefix)) || "all files"}`;
 }
 
 /** Return whether some permissions allow everything that another one does. */
@@ -53,7 +53,11 @@ export class PermissionEditor {
   }
 
   get permissions() {
-    return [...this.#rows.values()].map(({ level, place }) => ({ level: level.value, prefix: prefixIn(place.input) }));
+    return [...this.#rows.values()].map(({ level, place: { input } }) => {
+      const prefix = prefixIn(input);
+      // The server takes a prefix that the user already has exactly as it is stored.
+      return { level: level.value, prefix, typed: prefix && !isUnchanged(input) ? starred(prefix) : prefix };
+    });
   }
 
   /** Return why the permissions can't be what the user means, or null. */
@@ -62,7 +66,7 @@ export class PermissionEditor {
     if (fields.some((field) => prefixIn(field) === null)) {
       return `Choose a bucket or ${ALL_FILES} for each permission, or remove the empty one.`;
     }
-    const mistaken = fields.find((field) => !isUnchanged(field) && /^(s3:\/\/|\s)|[*\s]$/.test(field.value));
+    const mistaken = fields.find((field) => !isUnchanged(field) && /^(s3:\/\/|\s|\/*\*$)|\s$/.test(field.value));
     return mistaken ? `"${mistaken.value}" isn't a folder. Choose a bucket, or write a folder like photos/2026/.` : null;
   }
 
@@ -73,7 +77,7 @@ export class PermissionEditor {
     const place = new Combobox({
       "aria-label": "Bucket or folder",
       placeholder: "Choose a bucket",
-      value: permission.prefix === "" ? ALL_FILES : permission.prefix,
+      value: permission.prefix === "" ? ALL_FILES : permission.prefix && starred(permission.prefix),
       "data-prefix": permission.prefix,
     });
     place.offer(this.#choices());
@@ -116,10 +120,11 @@ export class PermissionEditor {
   }
 }
 
-/** Return the prefix that a field stands for, or null. A typed name is a folder, so photos excludes photos-private. */
+/** Return the prefix that a field stands for, or null. photos is a folder; only photos* covers photos-private. */
 function prefixIn(field) {
   if (isUnchanged(field)) return field.dataset.prefix;
   if (field.value === "") return null;
+  if (/[^/]\/*\*$/.test(field.value)) return field.value.slice(0, -1);
   return field.value === ALL_FILES ? "" : asFolder(field.value);
 }
 

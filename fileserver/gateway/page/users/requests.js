@@ -70,7 +70,8 @@ export class Users {
   }
 
   #put(name, permissions, condition) {
-    const prefixesOf = (level) => permissions.filter((each) => each.level === level).map(({ prefix }) => prefix);
+    const prefixesOf = (level) =>
+      permissions.filter((each) => each.level === level).map(({ prefix, typed }) => typed ?? prefix);
     const body = JSON.stringify(Object.fromEntries(LEVELS.map((level) => [level, prefixesOf(level)])));
     const headers = { "Content-Type": "application/json", ...condition };
     return this.#send("PUT", name, "", { body, headers, as: "json", accept: [412] });

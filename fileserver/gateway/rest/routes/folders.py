@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.explicit_prefixes import explicit_prefix
 from fileserver.client.selection.journals import check_prefix
 from fileserver.client.session import files_in
 from fileserver.gateway.http.messages import Request, Response
@@ -19,7 +20,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Delete, DeleteAll, RenameAll
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
-from fileserver.model.names import name_of
+from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import ListFiles
 
 _DELETED: Final = Outcome(Shape.FILE_COUNT, HTTPStatus.NO_CONTENT)
@@ -49,8 +50,8 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     given = parameters(request, "prefix")
     if not given.get("prefix"):
         raise Problem(HTTPStatus.BAD_REQUEST, Reason.EMPTY_PREFIX.text())
-    name = checked_name(given["prefix"])
-    prefix = Prefix.parse(given)
+    name = explicit_prefix(checked_name(given["prefix"]))
+    prefix = Prefix.parse({"prefix": path_of(name)})
     refuse_conditions(request.headers)
     upstream.author = author(request)
     if not prefix.is_exact:

@@ -113,7 +113,11 @@ _RULE: Final = _object(
     }
 )
 _TEXTS: Final[Json] = {"type": "array", "items": _TEXT}
-_PREFIXES: Final[Json] = {**_TEXTS, "description": "prefixes of names; the empty one stands for all files"}
+_EXPLICIT: Final = "must end in `/`, `-`, `_`, `.` or `:`, or in a `*` that stands for any rest and isn't stored"
+_PREFIXES: Final[Json] = {
+    **_TEXTS,
+    "description": f"prefixes of names; the empty one stands for all files, and any other new one {_EXPLICIT}",
+}
 _GRANTS: Final[Json] = {"read": _PREFIXES, "write": _PREFIXES, "admin": _PREFIXES}
 _SET_DATE: Final[Json] = {**_MODIFIED, "description": "when the secret was set; null if unknown, or if there is none"}
 _OLD_SECRET: Final = _object({"kind": {**_TEXT, "enum": ["key", "token"]}, "set": _SET_DATE, "ends": _DATE})
@@ -350,7 +354,11 @@ _PARAMETERS: Final[Json] = {
     "purged_prefix": _required("prefix", "A folder with its final `/`.", _FOLDER),
     "before": _query("before", "Only versions below this one, such as the last `next`.", _WHOLE),
     "page_limit": _query("limit", f"How many to return; by default and at most {LISTED_MAX}.", _WHOLE),
-    "rule_prefix": _required("prefix", "The beginning of the paths; empty for all.", {**_PATH, "minLength": 0}),
+    "rule_prefix": _required(
+        "prefix",
+        f"The beginning of the paths; empty for all. A new rule's prefix {_EXPLICIT}.",
+        {**_PATH, "minLength": 0},
+    ),
     "lock": _query("lock", "Protect versions for `days`, even from admins. Excludes `versions`.", _BOOLEAN),
     "dry_run": _query("dry_run", "Only count the kept versions that would be removed.", _BOOLEAN),
     "days": _query(
@@ -375,7 +383,7 @@ _PARAMETERS: Final[Json] = {
     "format": _query(
         "format", "`zip` returns the files themselves, and takes only `prefix`.", {**_TEXT, "enum": ["json", "zip", ""]}
     ),
-    "deleted_prefix": _required("prefix", "The beginning of the paths.", _PATH),
+    "deleted_prefix": _required("prefix", f"The beginning of the paths. It {_EXPLICIT}.", _PATH),
     "prefix": _query("prefix", "Only files whose paths begin with this.", _TEXT),
     "after_name": _query("after", "Only files after this name, such as the last `next`.", _TEXT),
     "limit": _query("limit", "How many files and folders to return at most.", _WHOLE),

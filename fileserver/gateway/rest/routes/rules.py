@@ -70,7 +70,8 @@ async def set_rule(request: Request, upstream: Upstream) -> Response:
     versions = number(given, "versions") or 0
     if versions > VERSIONS_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
-    rule = SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions)
+    prefix = await client_rules.rule_prefix(upstream, _prefix(given))
+    rule = SetRule(prefix, RuleState.KEEPING, _age_us(given), versions)
     locks = flag(given, "lock")
     if locks and (versions or not rule.age_us):
         raise Problem(HTTPStatus.BAD_REQUEST, "lock needs days, and can't be combined with versions")
@@ -85,8 +86,9 @@ async def set_rule(request: Request, upstream: Upstream) -> Response:
 
 async def end_rule(request: Request, upstream: Upstream) -> Response:
     """End a rule. Its versions stay."""
+    prefix = await client_rules.rule_prefix(upstream, _prefix(parameters(request, "prefix")), ends_rule=True)
     try:
-        return await _change(request, upstream, SetRule(_prefix(parameters(request, "prefix")), RuleState.ENDED))
+        return await _change(request, upstream, SetRule(prefix, RuleState.ENDED))
     except NoSuchFileError:
         raise Problem(HTTPStatus.NOT_FOUND, "no rule has exactly this prefix; GET /rules lists them") from None
 

@@ -11,7 +11,7 @@ from urllib.parse import unquote_to_bytes
 from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import AsyncUsers
+from fileserver.client.access.users import AsyncUsers, explicit_permissions
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.errors import BadRequestError
 from fileserver.client.session import status_in
@@ -52,7 +52,7 @@ async def put(request: Request, upstream: Upstream) -> Response:
     """Create a user, or replace its permissions."""
     name = _name(request)
     must_exist = _must_exist(request)
-    permissions = await _receive_permissions(request)
+    permissions = await explicit_permissions(upstream, name, await _receive_permissions(request))
     plan = await _set_permissions(upstream, name, permissions, must_exist)
     warnings = [*plan.warnings, *_prefix_warnings(permissions)]
     if plan.adds_first_user:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fileserver.client.errors import ClientError, OutcomeUnknownError, ProtocolError
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.operations import Operations
 from fileserver.client.undo.reverting import revert_all
 from fileserver.lab.simulation.checks.deadlines import DeadlineChecker, Intent, Verb
@@ -112,7 +113,7 @@ class UpdatingProgram(Program):
         load = self._environment.load
         kept = self._environment.consistency.model.kept
         if load.keepers and kept.unknown(intent.name, is_prefix=True) is None:
-            await self._client.keep(intent.name, versions=20, allow_loss=True)
+            await self._client.keep(starred(intent.name), versions=20, allow_loss=True)
         # With an exclusion, the client changes the files itself. The model can't predict which large files the
         # servers would take for equal.
         compares = load.has_large_state or self._rng.random() < 0.5

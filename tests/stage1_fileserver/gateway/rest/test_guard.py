@@ -20,7 +20,7 @@ def test_pages_of_other_sites_can_neither_read_nor_change_anything(
         *((method, path) for method in ("GET", "PUT", "DELETE", "MOVE", "COPY")),
         ("GET", f"/set?key={key}&val=x"),
         ("GET", f"/files?prefix={key}&format=zip"),
-        ("DELETE", f"/files?prefix={key}"),
+        ("DELETE", f"/files?prefix={key}*"),
     ):
         answer = web(method, target, Destination=f"{path}2", **headers)
         assert (answer.status, answer.headers["content-type"]) == (403, "application/problem+json")

@@ -55,7 +55,7 @@ CHANGES = {
     "copy": (201, "COPY /files/{d}/a", None, {"Destination": "/files/{d}/new", "Overwrite": "F"}),
     "move-folder": (201, "MOVE /files/{d}/", None, {"Destination": "/files/{d}-new/"}),
     "delete-folder": (204, "DELETE /files?prefix={d}/", None, {}),
-    "delete-listed": (204, "DELETE /files?prefix={d}/%25", None, {}),
+    "delete-listed": (204, "DELETE /files?prefix={d}/%25*", None, {}),
     "set": (200, "GET /set?key={d}/a&val=x", None, {}),
     "get-delete": (200, "GET /delete?key={d}/a", None, {}),
     "revert": (204, "POST /revert/{d}/a?version={old}", None, {}),

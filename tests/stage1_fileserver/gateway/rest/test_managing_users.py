@@ -144,8 +144,8 @@ def test_all_permissions_can_be_removed(site):
 
 
 def test_likely_mistakes_get_warnings(site):
-    warnings = site.add("hasty", read=["photos", "/docs/", "logs/*"]).json["warnings"]
-    assert [each.rpartition(" ")[2] for each in warnings] == ["photos/", "docs/", "logs/"]
+    warnings = site.add("hasty", read=["photos*", "/docs/", "logs/*/old/"]).json["warnings"]
+    assert [each.rpartition(" ")[2] for each in warnings] == ["docs/", "instead"]
     site.add("promoted", by="boss", read=["team/"])
     (warning,) = site.ask("root", "PUT", "/users/promoted", {"admin": [""]}).json["warnings"]
     assert "boss may know the secrets" in warning
@@ -187,13 +187,13 @@ def test_nobody_manages_users_beyond_their_own_folder(site):
             ]
             assert [each.status for each in answers] == [status] * 5, (user, name)
     for name in ("boss", "member", "new", "anyone"):
-        for prefix in ("", "team", "other/"):
+        for prefix in ("", "team*", "other/"):
             assert site.ask("boss", "PUT", f"/users/{name}", {"read": [prefix]}).status == 403
     assert site.users() == before
 
 
 def test_a_prefix_cannot_smuggle_in_another_permission(site):
-    site.add("smuggler", by="boss", read=["team/\nadmin "])
+    site.add("smuggler", by="boss", read=["team/\nadmin *"])
     smuggler = site.users()["smuggler"]
     assert (smuggler["read"], smuggler["admin"]) == (["team/%0Aadmin%20"], [])
 

@@ -107,13 +107,13 @@ def test_deleting_by_a_prefix_that_ends_like_an_escape(web: Web, prefix: str, re
     folder = f"escapes/{request.node.callspec.id.encode().hex()}/"
     paths = sorted(["1", "1 x", "1%", "1%20x", "1%2520x", "1%2x", "1%C2x", "1\xa0"])
     web.write(*(folder + each for each in paths))
-    assert web("DELETE", f"/files?prefix={quote(folder + prefix)}").status == 204
+    assert web("DELETE", f"/files?prefix={quote(folder + prefix)}*").status == 204
     assert web.paths(folder) == [each for each in paths if not each.startswith(prefix)]
 
 
 def test_too_many_files_are_not_deleted_in_part(web: Web) -> None:
     web.write(*(f"limit/1%x{number}" for number in range(TRANSACTION_COMMANDS_MAX + 1)))
-    refused = web("DELETE", "/files?prefix=limit/1%25")
+    refused = web("DELETE", "/files?prefix=limit/1%25*")
     assert (refused.status, "longer prefixes" in refused.json["detail"]) == (400, True)
     assert web("DELETE", "/files?prefix=limit/").headers["file-count"] == str(TRANSACTION_COMMANDS_MAX + 1)
 

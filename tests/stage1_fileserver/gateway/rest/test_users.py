@@ -33,7 +33,7 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("GET", "/files"),
         ("GET", "/files?format=zip"),
         ("DELETE", "/files?prefix=conf/"),
-        ("DELETE", "/files?prefix=conf/%25"),
+        ("DELETE", "/files?prefix=conf/%25*"),
         ("GET", "/files?at=1"),
         ("GET", "/files/conf/a?at=1"),
         ("GET", "/versions/conf/a"),

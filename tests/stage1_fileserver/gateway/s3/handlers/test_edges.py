@@ -419,7 +419,7 @@ def test_a_full_quota_has_room_for_the_marker(files, s3):
 
 
 def test_a_user_with_a_part_of_a_bucket_can_delete_its_last_object(server, files):
-    with closing(s3_client(server, *add_user(files, write=["b/k"]))) as s3:
+    with closing(s3_client(server, *add_user(files, write=["b/k*"]))) as s3:
         s3.delete_object(Bucket="b", Key="k")
     assert names(files) == []
 

@@ -125,7 +125,7 @@ def test_an_existing_bucket_needs_versioning(plain, files):
 
 
 def test_versioning_from_a_wider_rule_counts_and_keeps_its_days(s3, files):
-    files.keep("wide", days=7)
+    files.keep("wide*", days=7)
     bucket = Locked(s3, "wider")
     bucket.create_bucket()
     bucket.configure()
@@ -359,7 +359,7 @@ def test_only_an_admin_of_the_whole_bucket_lifts_protection():
         assert error_of(writer.create_bucket, ObjectLockEnabledForBucket=True) == "AccessDenied"
         assert error_of(admin.head_bucket) == "404"
         admin.create_bucket(ObjectLockEnabledForBucket=True)
-        for each in (writer, user("part", admin=["safe/k"])):
+        for each in (writer, user("part", admin=["safe/k*"])):
             version = each.add("k", **GOVERNANCE)
             each.retain("GOVERNANCE", DATE + DAY, **BYPASS)
             assert error_of(each.retain, "GOVERNANCE", DATE, **BYPASS) == "AccessDenied"
