@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from fileserver.client.errors import (
@@ -23,6 +24,7 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import minio_extensions, protection_formats, tags, xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
+from fileserver.gateway.s3.api.fan_out import for_each
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.subresources import acls, object_lock, tagging
@@ -35,7 +37,6 @@ from fileserver.model.commands import (
     Cas,
     CheckPrefix,
     Delete,
-    Proposal,
     Purge,
     SetBucket,
     SetLifecycle,
@@ -53,8 +54,6 @@ REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _ONLY_FOR_OBJECTS: Final = ("list-type", "delimiter", "encoding-type")
 _BUCKETS_MAX: Final = 10_000
-_DATED_AT_ONCE: Final = 250
-"""The tasks that begin together share one turn of the gateway."""
 
 
 async def list_buckets(call: S3Call) -> Response:
@@ -80,9 +79,7 @@ async def list_buckets(call: S3Call) -> Response:
         folders = await buckets_with_files(call, prefix, after, count)
         folders = sorted(folders + await emptied_buckets(call, prefix, after, {*folders}))
     markers = [name_of(each.encode()) for each in folders[:count]]
-    dates: list[int] = []
-    for at in range(0, len(markers), _DATED_AT_ONCE):
-        dates += await asyncio.gather(*(_creation_date_us(call, each) for each in markers[at : at + _DATED_AT_ONCE]))
+    dates = await for_each(partial(_creation_date_us, call), markers)
     buckets = (
         xml.element("Bucket", xml.fields(Name=folder.removesuffix("/"), CreationDate=xml_date(date_us)))
         for folder, date_us in zip(folders, dates, strict=False)
@@ -330,4 +327,4 @@ async def _discard_uploads(call: S3Call) -> None:
     upstream = call.sender.upstream
     while uploads := expect(UploadList, await upstream.call(ListUploads(LISTED_MAX, marker))).uploads:
         await call.commit(CheckPrefix(marker, has_files=False))  # After the listing, so that none is a new bucket's.
-        await asyncio.gather(*(upstream.call(Proposal((AbortUpload(each.name, each.id),))) for each in uploads))
+        await for_each(lambda each: upstream.change(AbortUpload(each.name, each.id)), uploads)

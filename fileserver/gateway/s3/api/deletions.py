@@ -6,7 +6,6 @@ file, unless the cluster has no space for it. Deleting by version id removes a v
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
@@ -28,6 +27,7 @@ from fileserver.gateway.s3 import protection_formats, xml
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date, tags_in
+from fileserver.gateway.s3.api.fan_out import for_each
 from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.bucket_rules import NO_RULES, BucketRules
 from fileserver.gateway.s3.errors import S3Error, translated
@@ -205,7 +205,7 @@ async def _remove_versions(call: S3Call, removals: Sequence[_Deletion]) -> None:
         return
     await call.keep_bucket()
     oldest_first = sorted(removals, key=lambda each: each.version_id or 0)  # Or each would become current in turn.
-    await asyncio.gather(*(_record_failure(each, _remove_version(call, each)) for each in oldest_first))
+    await for_each(lambda each: _record_failure(each, _remove_version(call, each)), oldest_first)
 
 
 async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
@@ -322,7 +322,7 @@ async def _delete_allowed(call: S3Call, deletions: Sequence[_Deletion]) -> None:
 
 
 async def _delete_separately(call: S3Call, deletions: Sequence[_Deletion]) -> None:
-    await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in deletions))
+    await for_each(lambda each: _record_failure(each, _delete_together(call, [each])), deletions)
 
 
 async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None:
@@ -335,7 +335,7 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
             # While objects keep expiring, no list of them stays true until its transaction is applied.
             await _delete_separately(call, deletions)
             return
-        found = await asyncio.gather(*map(call.lookup, names))
+        found = await for_each(call.lookup, names)
         files = dict(zip(names, found, strict=True))
         commands = []
         for deletion, name in zip(deletions, names, strict=True):
