@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
 from fileserver.client.explicit_prefixes import explicit_prefix, refuse_starred_target
-from fileserver.client.results import LiteralPath
+from fileserver.client.results import EscapedText, LiteralPath, has_escapes, returned_text
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
@@ -45,7 +45,8 @@ _SERVED_ATTRIBUTES: Final = frozenset(
     ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type")
 )
 _match_header: Final = re.compile(r"(cache|content)[-_]?(.+)", re.IGNORECASE).fullmatch
-_is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
+_is_plain = re.compile(rb"[!-$&-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
+"""Matches printable ASCII without spaces and percent signs."""
 
 
 def warn(message: str) -> None:
@@ -110,6 +111,8 @@ def encode_name(name: AnyName) -> bytes:
     except UnicodeEncodeError:
         raise BadRequestError(f"a name must be valid UTF-8: {name!a}") from None
     if not _is_plain(encoded):
+        if isinstance(name, str) and "%" in name:
+            refuse_escapes(name)
         try:
             encoded.decode()
         except UnicodeDecodeError as error:
@@ -121,6 +124,18 @@ def encode_name(name: AnyName) -> bytes:
         if not encoded or is_too_long(encoded):
             raise BadRequestError(f"a path must have 1 to {PATH_BYTES_MAX} bytes, not {len(names.path_of(encoded))}")
     return encoded
+
+
+def refuse_escapes(text: str) -> None:
+    """Raise BadRequestError if text has an escape, unless the client has returned it as a name."""
+    if type(text) is EscapedText or not has_escapes(text):
+        return
+    name = text.encode(errors="replace")
+    other_path = names.path_of(name).decode(errors="replace")
+    raise BadRequestError(
+        f"{text!r} is ambiguous, because it contains an escape: pass PurePosixPath({text!r}) for exactly that path, "
+        f"or the name {name!r} for the path {other_path!r}"
+    )
 
 
 def encode_path(path: object) -> bytes:
@@ -139,7 +154,12 @@ def name_of(path: AnyName) -> str:
     """Return the name of the file with this path. They differ only in white space, control characters and ``%``."""
     if isinstance(path, os.PathLike):
         path = encode_path(path)
-    return names.name_of(path.encode() if isinstance(path, str) else path).decode()
+    return returned_text(names.name_of(path.encode() if isinstance(path, str) else path).decode())
+
+
+def encode_any_name(name: AnyName) -> bytes:
+    """Like `encode_name`, for text that can't be meant as a path, such as the name of a user."""
+    return encode_name(returned_text(name) if isinstance(name, str) else name)
 
 
 def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:
@@ -180,7 +200,7 @@ def encode_explicit_prefix(prefix: AnyName) -> bytes:
 
 def encode_client(name: bytes | str) -> bytes:
     """Encode the name of a client. It is checked here, because it is sent together with the first change."""
-    encoded = encode_name(name)
+    encoded = encode_any_name(name)
     text = name if isinstance(name, str) else bytes(name).decode("utf-8", "surrogateescape")
     if len(encoded) > USER_BYTES_MAX or any(map(is_forbidden, text)):
         rule = f"1 to {USER_BYTES_MAX} bytes of printable UTF-8, without white space"

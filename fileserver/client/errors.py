@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from fileserver.client.results import Instant, Summary, returned_path
+from fileserver.client.results import Instant, Summary, returned_path, returned_text
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 from fileserver.model.keeping.kept import Unknown
@@ -20,8 +20,16 @@ class ClientError(Exception):
 
     error: Error | None = None
     """The server's reply, as a type of :mod:`fileserver.model.errors`; None if no server has refused the request."""
-    name: str = ""
-    """The file that the request is about, or at which a transaction was refused; otherwise empty."""
+    _name = ""
+
+    @property
+    def name(self) -> str:
+        """The file that the request is about, or at which a transaction was refused; otherwise empty."""
+        return returned_text(self._name)
+
+    @name.setter
+    def name(self, name: str) -> None:
+        self._name = name
 
     @property
     def reason(self) -> Reason | None:
@@ -89,7 +97,7 @@ class DataLossError(BadRequestError):
         super().__init__(loss, paths)
         self.loss = loss
         """Says what would be lost."""
-        self.paths = paths
+        self.paths = [*map(returned_path, paths)]
         """The files that would be affected."""
 
     def __str__(self) -> str:

@@ -1,8 +1,8 @@
 """Files and their changes, as the clients return them.
 
 The text ``a%20b`` is the name of one file and the path of another. Most methods take names, but `put` and `get` take
-paths. So ambiguous results get a subclass that says which they are. All others stay plain, because some serializers
-reject subclasses. `text_name` and a mirror's keys are always plain: programs serialize them, and spaces are common.
+paths. So ambiguous results get a subclass that says which they are, and methods that take names refuse such text
+without one. All other results stay plain, because some serializers reject subclasses.
 """
 
 from __future__ import annotations
@@ -54,15 +54,16 @@ def returned_name(name: bytes) -> bytes:
 
 def returned_text(name: str) -> str:
     """Return a name as text for a result."""
-    return EscapedText(name) if "%" in name and _has_escapes(name) else name
+    return EscapedText(name) if "%" in name and has_escapes(name) else name
 
 
 def returned_path(path: str) -> str:
     """Return a path for a result."""
-    return LiteralPath(path) if "%" in path and _has_escapes(path) else path
+    return LiteralPath(path) if "%" in path and has_escapes(path) else path
 
 
-def _has_escapes(text: str) -> bool:
+def has_escapes(text: str) -> bool:
+    """Return whether text means one file as a name, and another as a path."""
     encoded = text.encode(errors="replace")
     return path_of(encoded) != encoded
 
@@ -76,7 +77,8 @@ class _Named:
     @property
     def text_name(self) -> str:
         """The name as text. Names are always valid UTF-8."""
-        return self.name.decode()
+        text = self.name.decode()
+        return returned_text(text) if "%" in text else text
 
     @property
     def path(self) -> str:

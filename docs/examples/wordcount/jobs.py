@@ -4,6 +4,7 @@ import random
 import secrets
 import time
 from contextlib import suppress
+from pathlib import PurePosixPath
 
 import anyio
 
@@ -25,9 +26,9 @@ async def submit(client: AsyncClient, text: str) -> str:
 async def result(client: AsyncClient, job: str) -> int | None:
     """Return a job's word count, or None while it is pending. Raise NoSuchFileError if it is unknown."""
     # In the opposite order, we would miss a job that finishes between the two requests.
-    if await client.exists(f"queue/jobs/{job}"):
+    if await client.exists(PurePosixPath(f"queue/jobs/{job}")):
         return None
-    file = await client.read(f"results/{job}")
+    file = await client.read(PurePosixPath(f"results/{job}"))
     return int(file.content)
 
 
@@ -47,8 +48,8 @@ async def pick(client: AsyncClient) -> str | None:
     """Choose one of the oldest unclaimed jobs at random, so that workers rarely collide."""
     claims = await client.list("queue/claims/")
     oldest = await client.list("queue/jobs/", limit=len(claims) + CANDIDATES)
-    unclaimed = {file.text_name.removeprefix("queue/jobs/") for file in oldest}
-    unclaimed -= {file.text_name.removeprefix("queue/claims/") for file in claims}
+    unclaimed = {file.path.removeprefix("queue/jobs/") for file in oldest}
+    unclaimed -= {file.path.removeprefix("queue/claims/") for file in claims}
     unclaimed.discard("")  # The folder's own marker isn't a job.
     if not unclaimed:
         return None
@@ -58,11 +59,11 @@ async def pick(client: AsyncClient) -> str | None:
 async def process(client: AsyncClient, config: AsyncMirror, job: str) -> None:
     """Claim a job, count its words, and record the result if the claim is still ours."""
     delay_seconds = current_settings(config).delay_seconds
-    async with client.lock(f"queue/claims/{job}", lease_seconds=LEASE_SECONDS, wait_seconds=0) as claim:
-        file = await client.read(f"queue/jobs/{job}")
+    async with client.lock(PurePosixPath(f"queue/claims/{job}"), lease_seconds=LEASE_SECONDS, wait_seconds=0) as claim:
+        file = await client.read(PurePosixPath(f"queue/jobs/{job}"))
         words = len(file.text.split())
         await anyio.sleep(delay_seconds)
         async with client.transaction(lock=claim) as commit:
-            commit.delete(f"queue/jobs/{job}", file.version)
-            commit.write(f"results/{job}", str(words), expires_in_seconds=RESULT_TTL_SECONDS)
-            commit.write(f"unreported/{job}", str(words))
+            commit.delete(PurePosixPath(f"queue/jobs/{job}"), file.version)
+            commit.write(PurePosixPath(f"results/{job}"), str(words), expires_in_seconds=RESULT_TTL_SECONDS)
+            commit.write(PurePosixPath(f"unreported/{job}"), str(words))

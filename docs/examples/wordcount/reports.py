@@ -42,9 +42,9 @@ async def lead(client: AsyncClient, term: AsyncHeldLock) -> None:
         # The cluster rejects this transaction if we were deposed, so we can't overwrite a successor's report.
         async with client.transaction(lock=term) as commit:
             for finished in await client.list("unreported/", after="unreported/", limit=BATCH_SIZE):
-                file = await client.read(finished.name)
+                file = await client.read(finished.path)
                 report.jobs += 1
                 report.words += int(file.content)
-                commit.delete(finished.name)
+                commit.delete(finished.path)
             commit.write("report.json", report.model_dump_json())
         await anyio.sleep(1)

@@ -81,6 +81,7 @@ async def transfers_to_get(
     *,
     follows: bool,
     at: When | None = None,
+    takes_names: bool = True,
 ) -> list[Transfer]:
     """Return what ``get`` does. Missing sources are reported, unless all are missing."""
     skipped: set[bytes] = set()
@@ -88,7 +89,7 @@ async def transfers_to_get(
 
     async def find(argument: bytes) -> bytes | None:
         """An argument is a path, or else the name that another command has printed."""
-        for path in dict.fromkeys((argument, path_of(argument))):
+        for path in dict.fromkeys((argument, path_of(argument) if takes_names else argument)):
             try:
                 found = await _found_at(client, path, when, rules)
             except UnknownPastError as error:

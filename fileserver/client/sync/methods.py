@@ -17,8 +17,8 @@ import anyio
 import anyio.to_thread
 from anyio.from_thread import start_blocking_portal
 
-from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path
-from fileserver.client.errors import DataLossError, IncompleteError
+from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path, refuse_escapes
+from fileserver.client.errors import DataLossError, IncompleteError, NoSuchFileError
 from fileserver.client.options import ClientOptions
 from fileserver.client.results import EscapedBytes, EscapedText, Summary, returned_path
 from fileserver.client.selection.exclusions import Exclusions
@@ -72,10 +72,21 @@ class Job:
 
     async def get(self, path: AnyName, local: AnyPath | None, at: When | None = None) -> Summary:
         """Download a file or folder."""
+        try:
+            return await self._get(path, local, at)
+        except NoSuchFileError:
+            if type(path) is str:  # It may have been meant as a name.
+                refuse_escapes(path)
+            raise
+
+    async def _get(self, path: AnyName, local: AnyPath | None, at: When | None) -> Summary:
         source = _remote(path)
         target = None if local is None else _local(local)
         async with Remote.connected(self._options) as client:
-            for transfer in await transfers_to_get(client, [source], target, self, self._rules, follows=False, at=at):
+            transfers = await transfers_to_get(
+                client, [source], target, self, self._rules, follows=False, at=at, takes_names=type(path) is bytes
+            )
+            for transfer in transfers:
                 self._paths_of = partial(transfer.whole_paths, is_put=False)
                 with closing(transfer.directory):
                     await Get(transfer, follows=False).run()

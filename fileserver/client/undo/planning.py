@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from fileserver.client.arguments import DateOfAge, When, check_when, encode_name
+from fileserver.client.arguments import DateOfAge, When, check_when, encode_any_name
 from fileserver.client.errors import (
     BadRequestError,
     DeniedError,
@@ -217,7 +217,7 @@ def encode_author(by: str | bytes | None) -> bytes | None:
         return None
     if not by:  # An unset variable in a script must not select everybody.
         raise BadRequestError("the user is empty: name one, or - for the changes that have no author")
-    return encode_name(by)
+    return encode_any_name(by)
 
 
 async def plan_undo(

@@ -21,7 +21,6 @@ from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError
 from fileserver.client.forks import OriginalProcess, ProcessMutex
-from fileserver.client.results import LiteralPath
 from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.grace import OutageGrace
@@ -262,9 +261,9 @@ class _MirrorBase(Mapping[str, bytes]):
 
     def __getitem__(self, name: AnyName) -> bytes:
         try:
-            if type(name) is not LiteralPath:  # A literal path may equal the name of another file.
+            if "%" not in name:  # type: ignore[operator]  # Text with an escape may equal the name of another file.
                 return self._files[name]  # type: ignore[no-any-return]
-        except KeyError:
+        except (KeyError, TypeError):  # The name may not be text.
             pass
         return self.snapshot()[name]
 
@@ -274,7 +273,7 @@ class _MirrorBase(Mapping[str, bytes]):
     def get(self, name: AnyName, /, default: T) -> bytes | T: ...
     def get(self, name: Any, /, default: Any = None) -> Any:
         """Return the content of a file, or ``default`` if there is no such file."""
-        if type(name) is str and self._files:
+        if type(name) is str and "%" not in name and self._files:
             if (content := self._files.get(name)) is not None:
                 return content
             if is_escaped(name) and name.startswith(self._core.key_prefix):
@@ -282,7 +281,7 @@ class _MirrorBase(Mapping[str, bytes]):
         return self.snapshot().get(name, default)
 
     def __contains__(self, name: object) -> bool:
-        if name in self._files and type(name) is not LiteralPath:
+        if type(name) is str and "%" not in name and name in self._files:
             return True
         return self.get(name) is not None  # type: ignore[call-overload]
 

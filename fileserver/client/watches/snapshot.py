@@ -11,8 +11,8 @@ from math import isqrt
 from os import PathLike
 from typing import Any, Final
 
-from fileserver.client.arguments import AnyName, name_of
-from fileserver.client.results import Change, LiteralPath
+from fileserver.client.arguments import AnyName, name_of, refuse_escapes
+from fileserver.client.results import Change, LiteralPath, returned_text
 from fileserver.model.names import stored_name
 
 
@@ -21,14 +21,23 @@ def is_escaped(name: str) -> bool:
     return name.isprintable() and " " not in name
 
 
+def _as_text(key: Any) -> Any:
+    """Return the name that a key stands for. Raises BadRequestError. A mapping can be asked for any key."""
+    if isinstance(key, LiteralPath | PathLike):
+        return name_of(key)
+    if isinstance(key, bytes):
+        return key.decode(errors="surrogateescape")
+    if isinstance(key, str):
+        refuse_escapes(key)
+    return key
+
+
 def _escaped(name: Any) -> Any:
-    """Return a name with its white space escaped. A mapping can be asked for any key."""
-    if isinstance(name, PathLike):
-        return name_of(name)
+    """Return a name with its white space escaped."""
     if not isinstance(name, str) or is_escaped(name):
         return name
     try:
-        return stored_name(name.encode()).decode()
+        return returned_text(stored_name(name.encode()).decode())
     except UnicodeEncodeError:  # No file has such a name.
         return name
 
@@ -36,7 +45,8 @@ def _escaped(name: Any) -> Any:
 class Snapshot(Mapping[str, bytes]):
     """The content of files by their full names, in order. It never changes.
 
-    A name can also be looked up as bytes, as a PurePosixPath, and with its white space unescaped.
+    A name can also be looked up as bytes, as a PurePosixPath, and with its white space unescaped. Text with an
+    escape is refused, unless the client has returned it.
     """
 
     __slots__ = ("_count", "_prefix", "_recent", "_shared", "revision", "version")
@@ -64,9 +74,7 @@ class Snapshot(Mapping[str, bytes]):
         return f"<Snapshot of {len(self)} files at version {self.version}>"
 
     def __getitem__(self, name: AnyName) -> bytes:
-        if type(name) is LiteralPath:
-            name = name_of(name)
-        text: Any = name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
+        text: Any = name if type(name) is str and "%" not in name else _as_text(name)
         content = self._recent[text] if text in self._recent else self._shared.get(text)
         if content is None:
             if (stored := _escaped(text)) != text:

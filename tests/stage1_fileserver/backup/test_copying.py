@@ -101,7 +101,7 @@ def test_deletions_in_the_history_need_no_consent(source, target, top, copy):
 
 
 def test_a_dry_run_escapes_control_characters(source, top, copy):
-    source.write(top + "a%0Adelete%20b%1B[2J", "1")
+    source.write(top + "a\ndelete b\x1b[2J", "1")
     assert copy("--dry-run").stdout.decode() == f"copy {top}a\\ndelete b\\x1b[2J\n"
 
 

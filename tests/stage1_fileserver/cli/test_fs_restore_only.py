@@ -59,7 +59,7 @@ def backups(tmp_path_factory: pytest.TempPathFactory) -> Path:
         client.write("docs/deleted", b"a kept version")
         client.delete("docs/deleted")
         for name, (content, attributes) in DOCS.items():
-            client.write(name, content, attributes=attributes)
+            client.write(name.encode(), content, attributes=attributes)
         for name, content in OTHERS.items():
             client.write(name, content)
         writes = tuple(Write(b"many/%03d" % number, b"%d" % number) for number in range(MANY))

@@ -134,7 +134,7 @@ def test_a_directory_without_a_marker_outlasts_its_last_file(a, b, client, folde
 
 def test_a_directory_hides_a_file_with_its_name_whatever_sorts_between_them(a, client, folder):
     for name in ("x", "x y", "x-1", "x.txt", "x/inside", "y", "y-1", "y-2", "y-3", "z%", "z%201", "z%202", "z%203"):
-        client.write(folder + name.replace(" ", "%20"), b"")
+        client.write((folder + name).encode(), b"")
     assert [(a / name).is_dir() for name in ("x", "y")] == [True, False]
     assert (a / "z%").is_file()
     assert os.listdir(a).count("x") == 1

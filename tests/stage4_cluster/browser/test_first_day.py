@@ -195,7 +195,7 @@ def test_a_public_url_and_a_token_in_a_cluster(browser):
             key = operator.users.new_key("root")
             operator.users.remove("anyone")
             operator.keep("site/", days=7)
-            for name, content in (("site/", ""), ("site/private", "1"), ("site/www/a%20+?", "public"), ("logs/a", "")):
+            for name, content in (("site/", ""), ("site/private", "1"), ("site/www/a +?", "public"), ("logs/a", "")):
                 operator.write(name, content)
         page.goto(f"{server.url()}/#/files/")
         enter(page, "User", "root")

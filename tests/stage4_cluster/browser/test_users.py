@@ -168,7 +168,7 @@ def test_buckets_that_arrive_late_are_offered_and_compared(page, operator):
 
 
 def test_only_taking_access_away_asks(page, operator):
-    operator.users.add("anna", read=["a%20b/", "tab%09/", "100%2520/", "team-"])
+    operator.users.add("anna", read=[b"a%20b/", b"tab%09/", b"100%2520/", "team-"])
     (before,) = (user.read for user in operator.users.list() if user.name == "anna")
     manage(page, "anna", "Permissions")
     button(page, "Add a permission").click()
@@ -270,8 +270,8 @@ def test_a_replaced_key_is_copied_without_https(browser, server, operator):
 
 
 def test_an_application_gets_no_bucket_with_a_similar_name(page, server, operator):
-    operator.write("a%20b;c/private", "1")  # This is the name of a file in the bucket "a b;c".
-    operator.write("a%2520b;c/own", "1")
+    operator.write(b"a%20b;c/private", "1")  # This is the name of a file in the bucket "a b;c".
+    operator.write(b"a%2520b;c/own", "1")
     page.goto(f"{server.url()}/#/bucket/a%2520b%3Bc/")
     button(page, "Connect an application").click()
     button(page, "Create the key").click()

@@ -46,7 +46,7 @@ def test_every_path_is_a_file_of_its_own(client, top):
     for files in client.list(top), client.scan(top), client.dir(top), client.log(top):
         assert paths(files, top) == wanted
     assert [client.read(each.name).content.decode() for each in client.list(top)] == wanted
-    assert client.read(f"{top}a b") == client.read(f"{top}a%20b")
+    assert client.read(f"{top}a b") == client.read(f"{top}a%20b".encode())
 
 
 def test_info_and_dir(client, top):

@@ -44,7 +44,8 @@ def environment(monkeypatch):
 
 def test_exists(client, top):
     client.write(f"{top}a b/empty", "")
-    assert all(client.exists(top + name) for name in ("a b/empty", "a%20b/empty", "a b/", ""))
+    assert client.exists(f"{top}a%20b/empty".encode())
+    assert all(client.exists(top + name) for name in ("a b/empty", "a b/", ""))
     assert not any(client.exists(top + name) for name in ("a b", "a b/emp", "a b/empty/", "a/"))
 
 

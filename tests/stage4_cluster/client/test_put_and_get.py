@@ -95,6 +95,7 @@ def test_every_interface_reaches_each_file(three: testing.Cluster) -> None:
     with http.open(f"{three.url()}/files?prefix=r/", timeout=60) as response:
         names = {file["path"]: file["name"] for file in json.load(response)["files"]}
     assert names.keys() == {*files, "r/empty folder/inner/"}
+    arguments = names | {"r/a b": "r/a b", "r/a%20b": r"r/a\x252520b"}  # Their names are the paths of other files.
     with (
         Client(three.servers) as client,
         socket.create_connection((three.address().host, three.address().port), timeout=60) as connection,
@@ -106,8 +107,8 @@ def test_every_interface_reaches_each_file(three: testing.Cluster) -> None:
             assert replies.read(len(content) + 2) == content + b"\r\n"
             with http.open(f"{three.url()}/files/{quote(path)}", timeout=60) as response:
                 assert response.read() == content
-            assert client.read(names[path]).content == content
-            assert invoke("fs", "--servers", server, "read", names[path]).stdout == content
+            assert client.read(names[path].encode()).content == content
+            assert invoke("fs", "--servers", server, "read", arguments[path]).stdout == content
             assert invoke("fs", "--servers", server, "get", path, "one").returncode == 0
             assert Path("one").read_bytes() == content
 

@@ -64,12 +64,12 @@ SCENARIOS = {
         before={"rate/anna": "100"}, then="assert client.stat('rate/anna').expires_in_seconds"
     ),
     ("client.md", "squares/"): Scenario(after={"squares/99": "9801"}, prints="b'144'"),
-    ("client.md", "shop/currency"): Scenario(prints="b'shop/price' b'3'\nb'shop/currency' b'EUR'"),
+    ("client.md", "shop/currency"): Scenario(prints="shop/price b'3'\nshop/currency b'EUR'"),
     ("client.md", "video.mp4"): Scenario(
         given="from pathlib import Path; Path('video.mp4').write_bytes(video := b'frame' * 500_000)",
         then="assert Path('copy.mp4').read_bytes() == video",
     ),
-    ("client.md", "drafts/"): Scenario(after={"letters/to%20do": "call the bank"}, prints="to%20do letters/to do"),
+    ("client.md", "drafts/"): Scenario(after={"letters/to do": "call the bank"}, prints="letters/to do call the bank"),
     ("client.md", "client.put"): Scenario(
         before={"www/old": ""},
         given="from pathlib import Path; Path('public').mkdir(exist_ok=True); Path('public/a').write_text('new')",

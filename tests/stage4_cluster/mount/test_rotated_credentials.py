@@ -217,9 +217,9 @@ def test_a_start_reports_hidden_files(site: Site, make_mount: MakeMount, tmp_pat
 
 
 def test_the_access_check_needs_no_more_rights_than_the_job(site: Site, make_mount: MakeMount, tmp_path: Path) -> None:
-    for name in ("a%2520b/file", "my%20files/file", "web/file"):
+    for name in (b"a%2520b/file", b"my%20files/file", b"web/file"):
         site.admin.write(name, "1")
-    site.admin.users.change("anna", read=["a%2520b/", "my%20files/"])
+    site.admin.users.change("anna", read=[b"a%2520b/", "my files/"])
     public = BucketSettings({}, ((b"get", b"web/"),))
     run(site.admin.session.call(Proposal((SetBucket(b"web/", -1, public.encoded),))))
     sources = {"percent": "a%20b/file", "space": "my files/file", "public": "web/file"}

@@ -128,6 +128,12 @@ def test_lookalike_names_stay_distinct(client):
         recipes.publish_settings(client, settings)
     assert client.read("lookalikes").text == "7"
     assert len(client.list("queue/jobs/")) == 7
+    done = []
+    while job := recipes.pick_job(client):
+        with client.lock("worker") as held:
+            recipes.run_job(client, job, lambda content: content, held)
+        done.append(job)
+    assert sorted(done) == sorted(settings)
     with client.mirror("config/") as mirror:
         assert recipes.current_settings(mirror) == settings
 

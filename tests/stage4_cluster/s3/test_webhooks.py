@@ -5,12 +5,13 @@ import socket
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
+from pathlib import PurePosixPath
 
 import pytest
 from botocore.exceptions import ClientError
 
 from fileserver import testing
-from fileserver.client import Client
+from fileserver.client import Client, name_of
 from tests.runner import ROOT
 from tests.support.processes import Process
 from tests.support.programs import invoke, one_line
@@ -78,6 +79,17 @@ def test_each_kind_of_change_has_its_event(cluster, client, receiver, state):
     ]
     assert [object_in(each).get("size") for each in receiver.accepted[:2]] in ([5, 6], [5, None])
     assert receiver.accepted[0]["Records"][0]["userIdentity"] == {"principalId": "anna"}
+
+
+def test_the_key_of_an_event_tells_lookalikes_apart(cluster, client, receiver, state):
+    paths = ["alike/a b", "alike/a%20b"]
+    assert fs(cluster.servers, "notify", "alike/", "--state", state, "--set-position", "now").returncode == 0
+    for path in paths:
+        client.write(PurePosixPath(path), path)
+    with notifying(state, cluster.servers, "alike/", receiver.url):
+        receiver.until(paths[-1])
+    assert [client.read(name_of(event["Key"])).text for event in receiver.accepted] == paths
+    assert [object_in(event)["key"] for event in receiver.accepted] == ["a+b", "a%2520b"]
 
 
 def test_a_late_event_describes_its_own_version(cluster, client, receiver, state):
@@ -316,6 +328,8 @@ def test_the_receiver_of_the_guide_ignores_a_repeated_event(cluster, client, sta
             earlier = state.read_text()
             client.write("b/a b", b"")
             assert example.stdout.readline() == f"{CREATED} b/a b\n"
+            client.write(PurePosixPath("b/a%20b"), b"")
+            assert example.stdout.readline() == f"{CREATED} b/a%20b\n"
         state.write_text(earlier)
         with notifying(state, cluster.servers, "b/", f"http://127.0.0.1:{port}/"):
             client.delete("b/a b")

@@ -63,7 +63,7 @@ def policy(bucket, keys="*"):
 
 
 def test_the_buckets_are_those_that_s3_lists(site, bucket):
-    for name in ("loose", "Implied/file", "/nameless", "bell%07/file", "emptied/file"):
+    for name in ("loose", "Implied/file", "/nameless", "bell\a/file", "emptied/file"):
         site.root.write(name, b"1")
     site.ask("PUT", "/rules?prefix=emptied/&days=1")
     site.root.delete_all("emptied/")

@@ -426,7 +426,7 @@ def test_listing_buckets(s3, files):
         files.write(name, b"")
     pages = s3.get_paginator("list_buckets").paginate(Prefix="listed-", PaginationConfig={"PageSize": 2})
     assert [[each["Name"] for each in page["Buckets"]] for page in pages] == [["listed-a", "listed-b"], ["listed-d"]]
-    files.write("listed-%1B[0m/file", b"")
+    files.write(b"listed-%1B[0m/file", b"")
     for region, count in (("us-east-1", 3), ("eu-west-1", 0)):
         assert len(s3.list_buckets(Prefix="listed-", BucketRegion=region)["Buckets"]) == count
 
