@@ -5,7 +5,6 @@ Scripts get plain output: a file's bytes, a version as a number, a list as in th
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 from collections.abc import Callable
@@ -27,7 +26,7 @@ from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, file_at, skipped_if_unknown
 from fileserver.cli.fs_commands.lazy_commands import LazyCommands
-from fileserver.cli.fs_commands.spelling import find_name, shown
+from fileserver.cli.fs_commands.spelling import exact_name, find_name, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client.options import variable_for
@@ -291,7 +290,7 @@ def _excludes_expires(command: Callable[..., None]) -> Callable[..., None]:
 def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int, keep_expiry: bool) -> None:
     """Write a file and print its version. Without CONTENT, read it from standard input."""
     with cluster.connected() as client:
-        print(client.write(os.fsencode(name), content, expires_in_seconds=expires, keep_expiry=keep_expiry))
+        print(client.write(exact_name(client, name), content, expires_in_seconds=expires, keep_expiry=keep_expiry))
         warn_of_odd_name(client, name)
 
 
@@ -311,7 +310,9 @@ def cas(
     Print the new version. With VERSION 0 the file is written only if it doesn't exist.
     """
     with cluster.connected() as client:
-        print(client.cas(os.fsencode(name), version, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
+        print(
+            client.cas(exact_name(client, name), version, content, expires_in_seconds=expires, keep_expiry=keep_expiry)
+        )
         warn_of_odd_name(client, name)
 
 
@@ -326,7 +327,7 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
     A missing file counts as 0. --expires applies only to a new file; an existing one keeps its expiry.
     """
     with cluster.connected() as client:
-        print(client.increment(os.fsencode(name), by, expires_in_seconds=expires))
+        print(client.increment(exact_name(client, name), by, expires_in_seconds=expires))
         warn_of_odd_name(client, name)
 
 
@@ -343,7 +344,7 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
 def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int | None) -> None:
     """Append to a file, or create it, and print its version."""
     with cluster.connected() as client:
-        print(client.append(os.fsencode(name), content, expires_in_seconds=expires))
+        print(client.append(exact_name(client, name), content, expires_in_seconds=expires))
         warn_of_odd_name(client, name)
 
 
@@ -354,7 +355,7 @@ def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires
 def delete(cluster: ClusterAccess, name: str, version: int | None) -> None:
     """Delete a file; with VERSION, only if the version matches."""
     with cluster.connected() as client:
-        client.delete(find_name(client, name, destroys=True), version)
+        client.delete(find_name(client, name, changes=True), version)
 
 
 @main.command()
@@ -367,7 +368,7 @@ def touch(cluster: ClusterAccess, name: str, seconds: int) -> None:
     SECONDS can also be a duration such as 1h, and 0 means never. The content and the version don't change.
     """
     with cluster.connected() as client:
-        print(client.touch(find_name(client, name, destroys=True), seconds))
+        print(client.touch(find_name(client, name, changes=True), seconds))
 
 
 if __name__ == "__main__":

@@ -16,9 +16,11 @@ import attrs
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.errors import add_advice_on_locks, explained_errors
+from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
 from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting, variable_for
+from fileserver.client.results import has_escapes
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
@@ -219,6 +221,12 @@ class ClusterAccess:
         if new != self.login and login_file.load(self.own_login_path) == self.login:
             login_file.save(new, path=self.own_login_path)
             self.login = new
+
+    def refuse_ambiguous(self, *prefixes: str) -> None:
+        """Call `refuse_ambiguous_prefixes`, for a command that hasn't connected yet."""
+        if any(map(has_escapes, prefixes)):
+            with self.connected() as client:
+                refuse_ambiguous_prefixes(client, *prefixes)
 
     @contextmanager
     def connected(self, *, signs_in: bool = True) -> Iterator[Client]:

@@ -18,6 +18,7 @@ import click
 from fileserver.cli.common import fail, handled_signals, interruptible
 from fileserver.cli.fs_commands import lock_guard as guard
 from fileserver.cli.fs_commands.connection import ClusterAccess
+from fileserver.cli.fs_commands.spelling import exact_name
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client import DeniedError, HeldLock, LockLostError
@@ -78,7 +79,7 @@ def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float 
     cluster.follow_rotations()
     with cluster.connected() as client, ExitStack() as stack:
         with interruptible():  # Otherwise the place in the queue would delay others until it expires.
-            held = stack.enter_context(client.lock(os.fsencode(name), lease_seconds=lease, wait_seconds=wait))
+            held = stack.enter_context(client.lock(exact_name(client, name), lease_seconds=lease, wait_seconds=wait))
         outcome, number = _run(command, held, lease)
         if outcome == guard.LOST:
             held.check()

@@ -88,6 +88,7 @@ def notify(
         raise click.UsageError("--suffix needs the end of a path, such as .jpg, without a wildcard")
     if any(",." in each for each in suffix):
         raise click.UsageError("--suffix takes no list: repeat it, as in --suffix .jpg --suffix .png")
+    cluster.refuse_ambiguous(prefix)
     if service:
         if state is not None:
             raise click.UsageError("--service keeps its own state file: omit --state, or use --set-position")

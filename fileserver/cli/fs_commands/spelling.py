@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
 from contextlib import suppress
-from typing import Final, TextIO
+from typing import Final, NoReturn, TextIO
 from urllib.parse import unquote
 
+from fileserver.cli.common import fail
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, DeniedError
-from fileserver.client.arguments import encode_name
-from fileserver.model.names import is_too_long, name_of
+from fileserver.client.arguments import encode_any_name, encode_name
+from fileserver.model.names import is_too_long, name_of, path_of
 
 _SPACE: Final = re.compile(r"(?<=.)%(?:20|C2%A0|E1%9A%80|E2%80%(?:8[0-9A]|AF)|E2%81%9F|E3%80%80)(?=.)")
 """The escape of a space of any width. At either end of a name, a space couldn't be seen."""
@@ -34,24 +36,79 @@ def shown(names: str, stream: TextIO | None = None) -> str:
     return with_spaces(names) if is_terminal(stream or sys.stdout) else names
 
 
-def find_name(client: Client, argument: str, *, destroys: bool = False) -> bytes:
+def find_name(client: Client, argument: str, *, changes: bool = False) -> bytes:
     """Return the name of the file or folder that an argument stands for. Raises ClientError.
 
     An argument is a name, in which white space may be unescaped. If nothing has that name, it may be what a terminal
-    showed, or a path that ``put`` printed. A command that ``destroys`` never takes it for a path: otherwise deleting
-    ``a%20b`` twice would delete two different files.
+    showed, or a path that ``put`` printed. A command that ``changes`` anything never takes it for a path: otherwise
+    deleting ``a%20b`` twice would delete two different files. If it is ambiguous, the program ends.
     """
     typed = os.fsencode(argument)
+    name = encode_name(typed)
+    if _is_path_of_other_file(client, typed):
+        if changes or _exists(client, name):
+            _fail_as_ambiguous(client, typed, takes_backslashes=True)
+        return name_of(typed)
     unescaped = _INVISIBLE.sub(lambda escape: chr(int("".join(escape.groups("")), 16)), argument)
-    names = [encode_name(typed)]
-    with suppress(BadRequestError):
-        names.append(encode_name(unescaped))
-        if not destroys:
-            names.append(encode_name(name_of(typed)))
-    unique = dict.fromkeys(names)
-    if len(unique) == 1:
-        return names[0]
-    return next((name for name in unique if _exists(client, name)), names[0])
+    if unescaped != argument and not _exists(client, name):
+        with suppress(BadRequestError):
+            if _exists(client, meant := encode_any_name(unescaped)):
+                return meant
+    return name
+
+
+def exact_name(client: Client, argument: str) -> bytes:
+    """Return the name of a file to write, which needn't exist. If it is ambiguous, the program ends."""
+    typed = os.fsencode(argument)
+    if _is_path_of_other_file(client, typed):
+        _fail_as_ambiguous(client, typed)
+    return typed
+
+
+def refuse_ambiguous_prefixes(client: Client, *prefixes: str) -> None:
+    """End the program if a prefix has an escape, and is the path of a file or folder. Raises ClientError."""
+    for prefix in map(os.fsencode, prefixes):
+        typed = prefix.removesuffix(b"*")
+        if _is_path_of_other_file(client, typed):
+            _fail_as_ambiguous(client, typed, ending=prefix[len(typed) :])
+
+
+def _is_path_of_other_file(client: Client, typed: bytes) -> bool:
+    """Return whether a name is also the path of another file or folder. Only names with an escape cost requests."""
+    if path_of(typed) == typed:
+        return False
+    other = name_of(typed)
+    return not is_too_long(other) and _exists(client, other)
+
+
+def _fail_as_ambiguous(
+    client: Client, typed: bytes, *, takes_backslashes: bool = False, ending: bytes = b""
+) -> NoReturn:
+    """End the program. This isn't a ClientError, in whose text a terminal would show the escapes as spaces."""
+
+    def advice(name: bytes) -> str:
+        path = path_of(name)
+        if path_of(path) == path and b"\0" not in path:
+            return f"type {_quoted(path + ending)}"
+        if not _is_path_of_other_file(client, name):
+            return f"type {_quoted(name + ending)}"
+        if takes_backslashes:
+            return "type " + _quoted(name.replace(b"%", rb"\x25"))
+        return "use put, Python or HTTP"
+
+    name = encode_name(typed)
+    fail(
+        f"{_quoted(typed + ending)} is ambiguous: {advice(name_of(typed))} for exactly that path, "
+        f"or {advice(name)} for the path {_quoted(path_of(name))}"
+    )
+
+
+def _quoted(word: bytes) -> str:
+    """Quote a word for the shell, without control characters."""
+    text = word.decode(errors="replace")
+    if text.isprintable():
+        return shlex.quote(text)
+    return "$'" + repr(word + b'"')[2:-2] + "'"  # With a double quote in it, repr always uses single quotes.
 
 
 def _exists(client: Client, name: bytes) -> bool:

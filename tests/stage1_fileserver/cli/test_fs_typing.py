@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from pathlib import PurePosixPath
 
 import click
 import pytest
@@ -68,12 +69,56 @@ def test_other_commands_show_paths_too(screen):
     assert screen("mv", "-n", "g h", "n") == ["move 'g h' n"]
 
 
-def test_a_path_is_found_if_it_is_no_name_but_never_deleted(fs, client):
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("read @", "ls @", "info @", "log --name @", "rm @", "rm f @", "delete @", "touch @ 5", "purge @"),
+        *("write @ x", "append @ x", "cas @ 0 x", "incr @", "mkdir @", "lock @ -- true", "revert @ --version 1"),
+        *("cp f @", "mv f @", "cp @ n", "mv @ n"),
+    ],
+)
+def test_an_ambiguous_argument_is_refused(fs, client, command):
+    before = client.list()
+    done = fs(*command.replace("@", "g%20h").split())
+    advice = "type g%2520h for exactly that path, or type 'g h' for the path 'g h'"
+    assert (done.returncode, one_line(done)) == (2, f"g%20h is ambiguous: {advice}")
+    assert client.list() == before
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("keep @ --days 1", "quota @ --files 1", "users add anna --read @", "users set anna --write @"),
+        *("notify @ --state unused", "rm -r @"),
+    ],
+)
+def test_an_ambiguous_prefix_is_refused(fs, client, command):
+    client.write(PurePosixPath("x%20y/file"), "")
+    done = fs(*command.replace("@", "x%20y/").split())
+    assert done.returncode == 2
+    assert "type x%2520y/ for exactly that path, or type 'x y/'" in one_line(done)
+
+
+def test_a_path_is_read_if_it_is_no_name_but_never_deleted(fs, client):
+    assert lines(fs("rm", "g h")) == []
+    assert fs("read", "g%20h").stdout == b"g%20h"
+    assert [fs(command, "g%20h").returncode for command in ("rm", "delete")] == [2, 2]
+    assert client.read(b"g%2520h").content == b"g%20h"
+
+
+def test_a_name_works_without_a_lookalike(fs, client):
+    assert lines(fs("rm", "g%2520h")) == []
     assert fs("read", "g%20h").stdout == b"g h"
     assert lines(fs("rm", "g%20h")) == []
-    assert fs("read", "g%20h").stdout == b"g%20h"
-    assert [fs(command, "g%20h").returncode for command in ("rm", "delete")] == [1, 1]
-    assert client.read("g%2520h").content == b"g%20h"
+    assert not client.list("g")
+
+
+def test_every_lookalike_has_a_spelling(fs, client):
+    for path in "g%2520h", "new\nline", "new%0Aline":
+        client.write(PurePosixPath(path), path)
+    assert r"type 'g\x252520h' for exactly that path" in one_line(fs("read", "g%20h"))
+    assert fs("read", r"g\x252520h").stdout == b"g%20h"
+    assert r"or type $'new\nline' for" in one_line(fs("read", "new%0Aline"))
 
 
 @pytest.mark.usefixtures("client")

@@ -32,7 +32,7 @@ from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.spelling import find_name, is_folder, refuse_ambiguous_prefixes, shown, with_slash
 from fileserver.cli.units import Days
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, Rule
 from fileserver.client.arguments import encode_prefix, keep_command
@@ -131,6 +131,7 @@ def keep(
         if prefix is None:
             _list_rules(client, as_json)
             return
+        refuse_ambiguous_prefixes(client, prefix)
         typed = encode_prefix(os.fsencode(prefix))
         if unlocks:
             _unlock(client, typed, yes=yes, as_json=as_json)
@@ -269,7 +270,7 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         raise click.UsageError("NAME is empty, which would stand for all files: name a file or a folder")
     cluster.act_as_admin()
     with cluster.connected() as client:
-        encoded = find_name(client, name, destroys=True)
+        encoded = find_name(client, name, changes=True)
         # The purge removes the traces of a rename.
         others = other_names(client.session, encoded, recursive=recursive, version=version)
         is_cut_short = not others.is_complete

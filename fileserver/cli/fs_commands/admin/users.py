@@ -17,7 +17,7 @@ from fileserver.cli.common import PathOption, PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess, secret_of
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import shown
+from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes, shown
 from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
@@ -93,6 +93,8 @@ def _permissions(command: Callable[..., None]) -> Any:
         permissions |= {level: others.pop(level) for level in _FOR_BACKUPS}
         if requests is not None:
             permissions["requests_per_second"] = requests
+        cluster: ClusterAccess = click.get_current_context().obj
+        cluster.refuse_ambiguous(*given["read"], *given["write"], *given["admin"])
         command(*arguments, permissions=permissions, **others)
         for level, prefixes in given.items():
             for prefix in prefixes:
@@ -487,6 +489,7 @@ def quota(
             return
         if not is_none and size is None and files is None:
             raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
+        refuse_ambiguous_prefixes(client, prefix)
         changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
     if not is_none:
         warn_of_odd_prefix("the quota for", prefix)

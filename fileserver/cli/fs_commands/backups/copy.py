@@ -109,6 +109,7 @@ def copy(
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
     tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
+    cluster.refuse_ambiguous(prefix)
     if delete:
         prefix = _mirrored_prefix(prefix, installs=service)
     if service:

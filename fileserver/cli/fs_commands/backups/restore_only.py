@@ -79,6 +79,7 @@ def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: 
         fail(
             f"--into names a place in the cluster, but {into} {why_odd(into)}: restore into a folder, and then use get"
         )
+    cluster.refuse_ambiguous(only, into or "")
     return Choice(prefix, target, is_exact)
 
 

@@ -169,7 +169,7 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
     exit_status = Exit.OK
     changed = False
     with cluster.connected() as client:
-        prefixes = [with_slash(_name(client, each, destroys=True)) for each in folders]
+        prefixes = [with_slash(_name(client, each)) for each in folders]
         selections = [_Selection(each, [each], each) for each in prefixes]
         _check_clashes(selections, _names_near_targets(client, selections))
         for prefix in prefixes:
@@ -217,19 +217,19 @@ def _refuse_folder(client: Client, name: bytes) -> None:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
 
 
-def _name(client: Client, argument: str, *, destroys: bool) -> bytes:
+def _name(client: Client, argument: str) -> bytes:
     if not argument:
         raise BadRequestError("a name is empty, which would stand for all files: name a file or a folder")
     try:
         os.fsencode(argument).decode()
     except UnicodeDecodeError:
         raise BadRequestError("a name is not valid UTF-8") from None
-    return find_name(client, argument, destroys=destroys)
+    return find_name(client, argument, changes=True)
 
 
 def _aimed(client: Client, selections: Sequence[_Selection], sources: Sequence[str], target: str) -> list[_Selection]:
     """Give each selection its target. Raises BadRequestError if a file would be lost."""
-    name = _name(client, target, destroys=True)
+    name = _name(client, target)
     aimed = []
     for each in selections:
         if len(sources) > 1:
@@ -322,7 +322,7 @@ class _Job:
         """Return what the first successful finder finds for each argument. Report missing ones, and go on."""
         self._may_be_missing = may_be_missing
         selections = []
-        for name in [_name(self._client, each, destroys=self._action == "delete") for each in arguments]:
+        for name in [_name(self._client, each) for each in arguments]:
             if found := next(filter(None, (find(self._client, name) for find in finders)), None):
                 selections.append(found)
             else:

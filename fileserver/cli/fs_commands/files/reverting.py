@@ -116,7 +116,7 @@ def revert(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client, skipped_if_unknown(skips_unknown):
-        encoded = b"" if recursive and not name else find_name(client, name)
+        encoded = b"" if recursive and not name else find_name(client, name, changes=True)
         if version is not None:
             _revert_version(client, encoded, version, options)
         elif at is not None:

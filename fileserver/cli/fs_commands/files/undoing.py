@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import sys
 from collections.abc import Sequence
@@ -109,7 +110,7 @@ def undo(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client:
-        name = find_name(client, path, destroys=True) if path else b""
+        name = find_name(client, path, changes=True) if path else b""
         mistake = Mistake(name, since, until, encode_author(by), only_deletes)
         try:
             plan = run(plan_undo(client.session, mistake, exclusions, skips_unknown=skips_unknown, warn=warn))
@@ -249,7 +250,9 @@ def _refuse_mistyped(client: Client, path: str, mistake: Mistake, plan: UndoPlan
     if plan.authors_in_period or meant == path:
         return
     with suppress(ClientError):
-        other = run(plan_undo(client.session, mistake._replace(name=encode_prefix(meant)), skips_unknown=True))
+        other = run(
+            plan_undo(client.session, mistake._replace(name=encode_prefix(os.fsencode(meant))), skips_unknown=True)
+        )
         if other.authors_in_period:
             fail(shown(f"nothing was changed in {path}: did you mean {meant!r}?", sys.stderr))
 
