@@ -23,8 +23,10 @@ import attrs
 
 from fileserver.model.sqlite_files import has_magic_number
 
-NAMES = ("a/b", "a/c d", "a/d/e", "a/db", "a/db-wal", "a", "ab", "z/b")
+NAMES = ("a/b", "a/c d", "a/d/e", "a/db", "a/db-wal", "a", "ab", "z/b", "a/c%20d")
 """The paths that all steps share, within the example's folder. ``a`` is both a file and a folder."""
+LOOKALIKES = ("a/c d", "a/c%20d")
+"""The name of the first is the path of the second."""
 SUBFOLDERS = ("a/", "z/", "a/d/")
 FOLDERS = ("a/", "", *SUBFOLDERS)
 MAX_FILE_BYTES = 160_000

@@ -6,7 +6,7 @@ Each recipe takes two clients and a free name, checks what they see, and leaves 
 import time
 from contextlib import ExitStack, suppress
 
-from fileserver.client import Client, LockHeldError, LockLostError, NoSuchFileError
+from fileserver.client import Client, LockHeldError, LockLostError, NoSuchFileError, name_of
 from tests.product.clusters import eventually
 from tests.product.model import DAY_SECONDS, Broken, require
 
@@ -29,7 +29,7 @@ def _require_lease(client: Client, path: str) -> None:
 def _commits_under(lock, client: Client, path: str) -> bool:
     try:
         with client.transaction(lock=lock) as transaction:
-            transaction.check(f"{path}.missing", 0)
+            transaction.check(name_of(f"{path}.missing"), 0)
     except LockLostError:
         return False
     return True

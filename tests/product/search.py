@@ -15,7 +15,7 @@ from typing import NamedTuple
 from tests.product.catalogue import STEPS
 from tests.product.clusters import PATIENCE_SECONDS
 from tests.product.known_failures import explanation_of
-from tests.product.model import NAMES, Broken
+from tests.product.model import LOOKALIKES, NAMES, Broken
 from tests.product.steps import Call, Step
 from tests.product.world import Skipped, World
 from tests.support.mounts import time_limit
@@ -71,6 +71,8 @@ def random_example(random: Random, focus: Collection[str] = ()) -> list[Call]:
     subjects = focus or random.sample(sorted({step.subject for step in affordable.values()} - {"files"}), 3)
     chosen = {name: step for name, step in affordable.items() if step.subject in {"files", *subjects}}
     names = random.sample(NAMES, random.randint(2, 5))
+    if not {*names}.isdisjoint(LOOKALIKES):
+        names = [*dict.fromkeys([*names, *LOOKALIKES])]
     totals = Counter()
     for step in chosen.values():
         totals[step.subject] += step.weight

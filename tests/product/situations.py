@@ -124,6 +124,7 @@ def _in_use(steps: Collection[str], **options) -> Situation:
         call("make_private", name=ELSEWHERE),
         call("tag", name=ELSEWHERE),
         call("create_lock_file", name="a/c d"),
+        write("a/c%20d"),
         call("purge", target=NAME),  # This makes the servers write snapshots, which a restart has to load.
         call("keep_everything"),
         write(NAME, 140_000),
@@ -174,9 +175,9 @@ def _has_only_default(world: World) -> object:
 
 SITUATIONS = {
     "ordinary-file": Situation(
-        [delete("a/c d"), write("a/c d")],
-        _file_is(_is_ordinary, "a/c d"),
-        name="a/c d",
+        [delete("a/c d"), write("a/c d"), delete("a/c%20d"), write("a/c%20d")],
+        _file_is(_is_ordinary, "a/c%20d"),
+        name="a/c%20d",
         impossible=_NEED_NO_FILE,
     ),
     "deleted-file": Situation(

@@ -22,6 +22,7 @@ from pymemcache import Client as MemcachedClient
 from pymemcache import MemcacheError
 
 from fileserver.client import AsyncClient, BadRequestError, ClientError, name_of
+from fileserver.client.results import has_escapes, returned_path
 from fileserver.client.session import run
 from fileserver.model.commands import DeleteVersion, Proposal
 from tests.product.clusters import PATIENCE_SECONDS, Login, eventually
@@ -51,6 +52,16 @@ _ADDED_BY_PROXIES = {"Range": "bytes=0-1048575", "If-Modified-Since": "Sun, 06 N
 def listing(sizes: Iterable[tuple[str, int]]) -> bytes:
     """Return paths and sizes in one form, without folders."""
     return "".join(f"{path} {size}\n" for path, size in sizes if not path.endswith("/")).encode()
+
+
+def as_path(word):
+    """Return a word as the Python clients take it for a path. Unlike a PurePosixPath, this keeps a final slash."""
+    return returned_path(word) if type(word) is str else word
+
+
+def as_argument(path):
+    """Return a path as ``bin/fs`` takes it, even beside its lookalike."""
+    return name_of(path) if has_escapes(path) else path
 
 
 def _range(offset: str, size: str) -> str:
@@ -187,7 +198,7 @@ class Blocking(Way):
                 with self.client.lock(path, lease_seconds=DAY_SECONDS), trio.fail_after(PATIENCE_SECONDS):
                     for number in range(int(count)):
                         nursery.start_soon(take_turn, client, number)
-                        while len(await client.list(f"{path}.waiting-")) <= number:  # noqa: ASYNC110
+                        while len(await client.list(as_path(f"{path}.waiting-"))) <= number:  # noqa: ASYNC110
                             await trio.sleep(0.01)
 
         trio.run(queue_up)

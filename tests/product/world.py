@@ -23,7 +23,7 @@ from tests.product.limits import PROGRAM, small_limits
 from tests.product.losses import TAKING_BACK, folder_in, is_refused_for_loss, run_without_loss
 from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Protection, Tree, check_outcome, require
 from tests.product.protection import check_protected
-from tests.product.ways import REFUSALS, WAYS, Gateway, Way, listing
+from tests.product.ways import REFUSALS, WAYS, Gateway, Way, as_argument, as_path, listing
 from tests.support import ports
 from tests.support.mounts import Mounted, why_no_mounts
 from tests.support.processes import Process
@@ -247,6 +247,7 @@ class World(ExitStack):
         into: Path | None = None,
     ) -> Result:
         """Run ``bin/fs``, by default as the present user of the present cluster."""
+        words = self._spelled(words)
         if self.detour:
             return self.detour(*words, data=data)
         if words[0] in ("keep", "quota") and audit.event_of(words) and "--json" not in words:
@@ -296,6 +297,7 @@ class World(ExitStack):
 
         In a shell, the variable with that file's name has the process id.
         """
+        words = self._spelled(words)
         output = self.directory / f"P{self.number()}"
         options = self._note_fs(words, None, "", "spawn", f"& {output.name}=$!; connected $!; sleep {pause_seconds}")
         process = self.cleanups.enter_context(clusters.spawn("fs", *options, *words, output=output))
@@ -308,6 +310,12 @@ class World(ExitStack):
         process.send_signal(signal.Signals[f"SIG{signal_name}"])
         self.last = Result(process.wait(PATIENCE_SECONDS), errors=output.with_suffix(".err").read_text())
         require("Traceback" not in self.last.errors or signal_name == "INT", "the program has printed a traceback")
+
+    def _spelled(self, words: tuple) -> tuple:
+        """Return a command with its paths as it takes them. What is already a name has another type, and stays."""
+        if words[0] in ("put", "get"):
+            return words
+        return tuple(as_argument(word) if type(word) is str and word.startswith(self.top) else word for word in words)
 
     def _note_fs(self, words: tuple, cluster: DeployedCluster | None, user: str, before: str, after: str) -> list[str]:
         cluster, user = cluster or self.here, user or self.user
@@ -329,7 +337,7 @@ class World(ExitStack):
 
         def act() -> Result:
             try:
-                return Result(0, action(*words, *([data.content] if data else [])) or b"")
+                return Result(0, action(*map(as_path, words), *([data.content] if data else [])) or b"")
             except REFUSALS as error:
                 return Result(2, errors=f"{error!r}: {error}", exception=error)
 

@@ -27,6 +27,7 @@ from tests.product.steps import step
 from tests.product.steps.files import json_lines
 from tests.product.steps.folders import tree_at
 from tests.product.steps.locks import locked_in_mount, note_lock
+from tests.product.ways import as_path
 from tests.product.world import assume
 
 
@@ -222,4 +223,7 @@ def _check_instant(world, cluster, then: Instant, damaged: str):
     for name, file in then.tree.files.items():
         if name == damaged:  # Its versions may have shared the damaged content.
             continue
-        require(admin.read(world.top + name, at=then.version).content == file.content, f"the past of {name} differs")
+        require(
+            admin.read(as_path(world.top + name), at=then.version).content == file.content,
+            f"the past of {name} differs",
+        )

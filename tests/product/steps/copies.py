@@ -20,6 +20,7 @@ from tests.product.steps.backups import replace_cluster
 from tests.product.steps.locks import held_locks
 from tests.product.steps.s3 import ask
 from tests.product.steps.servers import send, start
+from tests.product.ways import as_path
 from tests.product.world import Computed, Result, assume
 from tests.support.processes import Process
 
@@ -337,7 +338,7 @@ def write_to_standby(world, change, moment):
         command = f"echo -n {label}$n | fs {world.here.name} admin write {path}"
         world.note(before=f"for n in $(seq {count}); do {command}; done")
         for number in range(1, count + 1):
-            world.admin(world.here).write(path, f"{label}{number}")
+            world.admin(world.here).write(as_path(path), f"{label}{number}")
 
     # No content repeats. Otherwise an undo could leave the file equal to the source's, which rightly stops nothing.
     write_to_source(moment, "before")
@@ -408,7 +409,7 @@ def roll_back_source(world, copy_is, later_writes):
 
 
 def _await_arrival(world, path):
-    content = world.admin(world.here).read(path).content
+    content = world.admin(world.here).read(as_path(path)).content
     world.note("sleep", 2)
     eventually(lambda: _content_in(world.admin(world.there), path) == content, f"{path} doesn't arrive")
 
@@ -469,7 +470,7 @@ def block_standby_with_locks(world, how):
     else:
         with world.using(world.there):
             world.via("client", "touch", first, 1) if how == "expiry" else world.via("client", "delete", first)
-        content = world.admin(world.here).read(first).content
+        content = world.admin(world.here).read(as_path(first)).content
         eventually(lambda: _content_in(target, first) == content, "a file doesn't arrive once its lock has gone")
     _check_blocked(world, versions[1], second)
     with world.using(world.there):
@@ -510,12 +511,12 @@ def _write_to_source(world, path, size=9):
     world.expect(
         world.via("client", "write", path, data=data), Intent({path.removeprefix(world.top): File(data.content)})
     )
-    return world.admin(world.here).stat(path).version
+    return world.admin(world.here).stat(as_path(path)).version
 
 
 def _content_in(client, path):
     with suppress(NoSuchFileError):
-        return client.read(path).content
+        return client.read(as_path(path)).content
     return None
 
 

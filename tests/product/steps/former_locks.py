@@ -7,6 +7,7 @@ from tests.product.model import DAY_SECONDS, NAMES, require
 from tests.product.protection import stored_versions
 from tests.product.steps import step
 from tests.product.steps.s3 import ask
+from tests.product.ways import as_path
 from tests.product.world import assume
 
 _ORIGINS = ("a lock", "marked data", "marked data that got a TTL")
@@ -15,7 +16,7 @@ _CHANGES = (
     *("keep", "keep with the mark", "touch to 0 and back"),
 )
 _RULES = ((), ("--versions", 2), ("--days", 1), ("--days", 1, "--lock"))
-_SOURCES, _TARGETS = NAMES[:3], (NAMES[3], *NAMES[6:])
+_SOURCES, _TARGETS = NAMES[:3], (NAMES[3], *NAMES[6:8])
 
 
 def _do(world, method, *words, data=None, way="client"):
@@ -23,7 +24,7 @@ def _do(world, method, *words, data=None, way="client"):
 
 
 def _create(world, origin, path):
-    if world.admin(world.here).exists(path):
+    if world.admin(world.here).exists(as_path(path)):
         _do(world, "delete", path)
     if origin == "a lock":
         _do(world, "create_lock_file", path, data=world.data(9))
@@ -78,14 +79,16 @@ def _check_kept(world, results, when):
     admin = world.admin(world.here)
     for number, (name, history) in enumerate(results.items(), world.number()):
         path = world.top + name
-        file = admin.read(path)
+        file = admin.read(as_path(path))
         if number % 2:
             _do(world, "write", path, data=world.data(9))
         else:
             _do(world, "delete", path)
         versions = {each.file.version for key, each in stored_versions(admin, world.top).items() if key[0] == name}
         require(file.version in versions, f"{history} {when}, isn't kept")
-        require(admin.read(path, version=file.version).content == file.content, f"{history} {when}, has changed")
+        require(
+            admin.read(as_path(path), version=file.version).content == file.content, f"{history} {when}, has changed"
+        )
 
 
 @step("keep", how=_CHANGES, rule=_RULES)

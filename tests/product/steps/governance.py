@@ -187,7 +187,8 @@ def remove_delete_marker(world, name, how, way):
     if is_ruled:
         past = world.fs("ls", "-R", "--json", "--at", world.version_of(without_file), world.top)
         require(not past.status, "under a locked rule, removing a marker hides the past")
-        require(f'"{path}"'.encode() not in past.output, "under a locked rule, removing a marker rewrites the past")
+        paths = {json.loads(line)["path"] for line in past.output.splitlines()}
+        require(path not in paths, "under a locked rule, removing a marker rewrites the past")
     else:
         model.known_since = None
     world.check_rest(reads_content=True)
