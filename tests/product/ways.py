@@ -369,7 +369,7 @@ class Http(Gateway):
         while after is not None:
             page = json.loads(self._ask("GET", f"/files?prefix={quote(folder)}&limit=2{after}"))
             files += page["files"]
-            after = page["next"] and f"&after={quote(files[-1]['path'])}"
+            after = page["next"] and f"&after={quote(page['next'])}"
         return listing((each["path"], each["size"]) for each in files)
 
     def write(self, path, content):
