@@ -11,6 +11,7 @@ from tests.product.clusters import PATIENCE_SECONDS, eventually
 from tests.product.model import FOLDERS, NAMES, Intent, require
 from tests.product.steps import step
 from tests.product.steps.files import check_read, json_lines
+from tests.product.ways import as_argument
 from tests.product.world import Computed, Result, assume
 from tests.support.public_clients import NAME, PublicCa, presented
 
@@ -189,7 +190,7 @@ def read_after_login(world, name):
     results = []
     for words in (
         ("login", server, "--ca", login.authority, "--user", world.user, "--token-file", token),
-        ("read", path),
+        ("read", as_argument(path)),
         ("logout",),
     ):
         world.note("plain_fs", *words)
