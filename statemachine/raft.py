@@ -166,6 +166,11 @@ class Raft(Core):
         return frozenset(self._state.forgetful) if isinstance(self._state, Candidacy) else frozenset()
 
     @property
+    def awaited(self) -> frozenset[ServerId]:
+        """The silent servers that a candidate waits for, because too few of the others have data."""
+        return self._state.awaited if isinstance(self._state, Candidacy) else frozenset()
+
+    @property
     def votes_are_slow(self) -> bool:
         """Whether election timeouts are longer than usual, because votes take long to save."""
         return self.election_timer.timeout_us > self.options.election_timeout_us_max

@@ -5,7 +5,8 @@
 #   docker compose -f deploy/compose/compose.yml up --build --wait
 #   bin/fs --servers localhost:8080,localhost:8081 status
 #
-# Then set "new_cluster": false in cluster.json. Otherwise servers that lose their volumes can found a second, empty cluster.
+# The first start needs all five containers. Then set "new_cluster": false in cluster.json. Otherwise the servers found a
+# second, empty cluster if they all lose their volumes.
 # Set it to true again only to begin afresh, after `docker compose down --volumes`.
 #
 # After `members remove`, that server's container only waits. Delete its service here, and run `up` with --remove-orphans.

@@ -9,8 +9,9 @@
 #
 # In the cluster, clients use quintet-client:8080, and S3 clients http://quintet-client:8380.
 #
-# Once it is healthy, set "new_cluster": false below and apply the file again. Otherwise pods that lose their volumes can
-# found a second, empty cluster.
+# The first start needs all five pods, so none gets ready while one can't be scheduled: look for "Pending" in
+# `kubectl get pods`. Once it is healthy, set "new_cluster": false below and apply the file again. Otherwise the pods
+# found a second, empty cluster if they all lose their volumes.
 #
 # Add a server before you scale up, and remove the last one before you scale down:
 #   kubectl exec quintet-1 -- quintet-fs members add 6 quintet-6.quintet:8080
@@ -98,7 +99,7 @@ spec:
   serviceName: quintet
   replicas: 5
   ordinals: {start: 1} # so that the pod quintet-1 is server 1
-  podManagementPolicy: Parallel # A server is only ready once a majority runs.
+  podManagementPolicy: Parallel # No server is ready until a majority runs, or at the first start all.
   selector:
     matchLabels: {app.kubernetes.io/name: quintet}
   template:

@@ -35,7 +35,12 @@ POLL_SECONDS: Final = 0.05
 CATCH_UP_SECONDS: Final = 10.0
 SLOW_START_SECONDS: Final = 20.0
 """When to say what a cluster is waiting for."""
-_ELECTION_OBSTACLES: Final = (Reason.NO_LEADER_REFUSED, Reason.NO_LEADER_NO_DATA, Reason.NO_LEADER_FORGETFUL)
+_ELECTION_OBSTACLES: Final = (
+    Reason.NO_LEADER_REFUSED,
+    Reason.NO_LEADER_NO_DATA,
+    Reason.NO_LEADER_FORGETFUL,
+    Reason.NO_LEADER_AWAITED,
+)
 
 Statuses = Mapping[int, Mapping[str, Any]]
 """The `status` reply of each server, by id; an empty mapping if the server didn't answer."""
@@ -101,6 +106,12 @@ def why_not_ready(statuses: Statuses) -> str | None:
     if awaiting_upgrade(statuses):
         return "the cluster version hasn't risen"
     return None
+
+
+def awaits_other_servers(statuses: Statuses) -> bool:
+    """Return whether all these servers say that there can be no leader until every server runs."""
+    failures = (parse_failure(str(status.get("failure") or "")) for status in statuses.values())
+    return all(failure.reason is Reason.NO_LEADER_AWAITED for failure in failures)
 
 
 @attrs.define(slots=True)

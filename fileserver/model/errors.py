@@ -163,6 +163,10 @@ class Reason(Enum):
     NO_LEADER_FORGETFUL = (
         "no leader is known: {} began without data and can't help to elect one yet, so start the others"
     )
+    NO_LEADER_AWAITED = (
+        "no leader is known: a cluster that is new, or has lost most of its disks, needs all its servers: "
+        "start or reconnect {}"
+    )
     NO_MAJORITY = "the leader can't reach a majority in time"
     CATCHING_UP = "this server is still catching up with the log"
     CATCHING_UP_FOR = "this server is still catching up with the log, for about {} s more: ask another one"

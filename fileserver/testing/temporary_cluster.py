@@ -28,7 +28,7 @@ _REFUSAL: Final = support.needs_unix("a temporary cluster")
 if TYPE_CHECKING or _REFUSAL is None:
     from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
     from fileserver.local_cluster.launcher import LocalCluster, NotReady, reserve_server
-    from fileserver.local_cluster.readiness import Statuses
+    from fileserver.local_cluster.readiness import Statuses, awaits_other_servers, why_not_ready
 
 _WATCHDOG: Final = Path(__file__).with_name("watchdog.py")
 _LOG_LINES: Final = 20
@@ -107,7 +107,8 @@ class Cluster:
     def restart(self, *server_ids: int) -> None:
         """Start servers again with their data, after stopping those that run.
 
-        Wait until they answer and, if a majority is running, until there is a leader.
+        Wait until they answer and, if a majority is running, until there is a leader. Servers whose directories were
+        deleted may need all the others for that.
 
         Raises:
             ClusterError: a server has ended by itself, or a minute has passed.
@@ -115,10 +116,13 @@ class Cluster:
         self.stop(*server_ids)
         self._processes.launch(*self._checked(*server_ids))
         with self._explained():
-            if self._has_majority():
-                self._processes.await_ready()
-            else:
-                self._processes.await_statuses(_why_silent)
+            self._processes.await_statuses(self._why_not_restarted)
+
+    def _why_not_restarted(self, statuses: Statuses) -> str | None:
+        is_incomplete = len(statuses) < len(self.ids) and awaits_other_servers(statuses)
+        if is_incomplete or not self._has_majority():
+            return _why_silent(statuses)
+        return why_not_ready(statuses)
 
     def _checked(self, *server_ids: int) -> list[int]:
         """Return the given ids without repetitions, or all if there are none. Raises ValueError for unknown ones."""

@@ -15,9 +15,9 @@ noticed that it was replaced, as it does within an election timeout.
 
 If the servers that remember are no longer a majority, votes of forgetful servers elect as well, but only if every
 server has answered and none that remembers has said no. Then the new leader has all that is left. If nobody remembers
-anything, the cluster is taken to be new. It starts without the servers that don't answer, but only after several
-attempts: they may just be slow to start because they have data to read. Servers without
-``Options.may_found`` take no part in that: they neither campaign before they have caught up, nor vote for empty logs.
+anything, the cluster is new. It too waits for every server, however long that takes: a silent one may have all the
+data. Servers without ``Options.may_found`` take no part in founding a cluster: they neither campaign before they have
+caught up, nor vote for empty logs.
 
 Damaged logs
 ------------
@@ -33,9 +33,6 @@ from statemachine.interface.messages import RequestVote, RequestVoteResult, Serv
 from statemachine.roles.role import Role, RoleState
 from statemachine.state.core import Core
 
-FOUNDING_PATIENCE = 6
-"""How many attempts in a row a new cluster waits for servers that don't answer; about 3 s by default."""
-
 
 class Candidacy(RoleState):
     """Asks for votes, again and again, until there is a leader."""
@@ -47,8 +44,8 @@ class Candidacy(RoleState):
         self.rejections: set[ServerId] = set()
         self.forgetful: set[ServerId] = set()
         """Servers that may have forgotten something, of those that have answered and this one."""
-        self._attempts_put_off = 0
-        """How many attempts in a row could have started a new cluster but for servers that didn't answer."""
+        self.awaited: frozenset[ServerId] = frozenset()
+        """The servers that didn't answer the last attempt, if it needed an answer from all."""
 
     @property
     def _is_pre_vote(self) -> bool:
@@ -58,8 +55,9 @@ class Candidacy(RoleState):
         """Start over with a pre-vote: votes were split, or too few servers have answered."""
         if self.raft.now_us < self.raft.election_timer.deadline_us:
             return
-        is_put_off = self._is_pre_vote and self._wins_without_memory()
-        self._attempts_put_off = self._attempts_put_off + 1 if is_put_off else 0
+        answered = self.votes | self.rejections
+        needs_all = self._is_pre_vote and (answered <= self.forgetful or self._wins_without_memory())
+        self.awaited = self.raft.configuration.electors - answered if needs_all else frozenset()
         self.ask_for_pre_votes()
 
     def ask_for_pre_votes(self) -> None:
@@ -133,8 +131,7 @@ class Candidacy(RoleState):
         if not self._wins_without_memory():
             return False
         have_all_answered = len(self.votes | self.rejections) == len(self.raft.configuration.electors)
-        seems_new = self.votes <= self.forgetful and self._attempts_put_off >= FOUNDING_PATIENCE
-        return have_all_answered or seems_new or not self._is_pre_vote
+        return have_all_answered or not self._is_pre_vote
 
     def _wins_without_memory(self) -> bool:
         """Return whether a majority says yes, too few servers remember, and none of those has said no."""

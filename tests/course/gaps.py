@@ -139,7 +139,6 @@ LEVEL_2_CHANGES = (
 
 LEVEL_2_KEPT = {
     ROLE: ("import enum", "class Role("),
-    CANDIDATE: ("FOUNDING_PATIENCE =",),
     "statemachine/roles/leader/membership.py": ("VOTERS_MAX =",),
     "statemachine/roles/__init__.py": (),
     "statemachine/roles/leader/__init__.py": (),
@@ -147,6 +146,7 @@ LEVEL_2_KEPT = {
 }
 """How the statements begin that level 2 keeps of a module, because the file server or the simulator imports them."""
 LEVEL_2_REMOVED = (
+    CANDIDATE,
     FOLLOWER,
     LEADER,
     REPLICATION,

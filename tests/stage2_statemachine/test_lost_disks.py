@@ -11,7 +11,6 @@ from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import EntryId, HardState, Timeout
 from statemachine.interface.messages import AppendEntries, RequestVote, RequestVoteResult, ServerId
 from statemachine.raft import Raft
-from statemachine.roles.candidacy import FOUNDING_PATIENCE
 from statemachine.roles.role import Role
 from statemachine.state.disk import Restored
 from tests.stage2_statemachine.harness import MS, RaftCluster
@@ -80,27 +79,39 @@ def would_vote(raft: Raft, *voters: ServerId) -> None:
 
 
 def test_a_new_cluster_waits_for_servers_that_may_remember() -> None:
-    """They may be slow to start because they have data to read. The wait begins when a majority answers."""
+    """Those that don't answer may have all the data."""
     raft = new_server()
     for _ in range(20):
         step(raft, Timeout(), raft.deadline_us)
         would_vote(raft, 2)
-    candidacies = 0
-    while raft.role is not Role.CANDIDATE:
+    assert raft.awaited == {3, 4, 5}
+    for _ in range(60):
         step(raft, Timeout(), raft.deadline_us)
         would_vote(raft, 2, 3)
-        candidacies += 1
-    assert candidacies == 1 + FOUNDING_PATIENCE
+        assert raft.role is Role.PRE_CANDIDATE
+    assert raft.awaited == {4, 5}
+    would_vote(raft, 4, 5)
+    assert raft.role is Role.CANDIDATE
+
+
+def test_nobody_in_particular_is_awaited_if_any_majority_will_do() -> None:
+    raft = server(configuration=FIVE)
+    assert not raft.awaited
+    for _ in range(3):
+        step(raft, Timeout(), raft.deadline_us)
+        would_vote(raft, 2)
+    assert not raft.awaited
 
 
 def test_a_cluster_with_data_waits_for_all_servers() -> None:
     """If any server remembers, the cluster isn't new, and servers that don't answer may know more."""
     raft = server(configuration=FIVE)
-    for _ in range(10 * FOUNDING_PATIENCE):
+    for _ in range(60):
         step(raft, Timeout(), raft.deadline_us)
         would_vote(raft, 2, 3, 4)
         assert raft.role is Role.PRE_CANDIDATE
     assert raft.forgetful == {2, 3, 4}
+    assert raft.awaited == {5}
 
 
 def test_a_server_with_an_empty_disk_says_so_with_its_vote() -> None:

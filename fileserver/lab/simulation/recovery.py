@@ -33,7 +33,6 @@ from fileserver.store.tables.history.slots import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from raftnode.storage import reserved_inodes
 from raftnode.storage.errors import EntriesGone, LogCorrupt
-from statemachine.roles.candidacy import FOUNDING_PATIENCE
 from statemachine.state.election_timer import LENGTHENED_MAX
 
 AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient | Program
@@ -128,7 +127,7 @@ class _Recovery:
         election_us = self._options.raft.election_timeout_us_max
         bound_us = min(RESTART_US + ELECTIONS * election_us, RECOVERY_US_MAX)
         bound_us = max(bound_us, 2 * election_us)  # However long the timeouts are, the votes may be split once.
-        bound_us += self._snapshot_us() + self._entries_us() + self._founding_us() + self._replay_us() + self._room_us()
+        bound_us += self._snapshot_us() + self._entries_us() + self._replay_us() + self._room_us()
         # A save that began while the disk was slow still takes as long as that.
         bound_us += max(0, *(server.calls_done_us - begun_us for server in self._servers))
         bound_us += self._lengthened_timeout_us()
@@ -176,13 +175,6 @@ class _Recovery:
         """Return how long servers that have just started may need to apply their logs."""
         logs = [server.node.raft.log for server in self._servers if server.up]
         return max((log.last_index - log.base_index for log in logs), default=0) * self._options.apply_us
-
-    def _founding_us(self) -> int:
-        """Return how long a cluster that seems new waits for a server that will never answer."""
-        seems_new = any(server.up and server.node.raft.may_have_forgotten for server in self._servers)
-        if not seems_new or all(server.retired is None for server in self._servers):
-            return 0
-        return (FOUNDING_PATIENCE + 2) * self._options.raft.election_timeout_us_max
 
     def _is_settled(self) -> bool:
         """Return whether no client waits, and all servers that can run have applied the same log."""

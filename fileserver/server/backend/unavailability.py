@@ -41,6 +41,8 @@ def election_obstacle(node: Node) -> NotApplied | None:
         return NotApplied(Reason.NO_LEADER_REFUSED, ("; ".join(sorted(set(node.inbox.refusals.values()))),))
     if not raft.options.may_found and not raft.log.last_index:
         return NotApplied(Reason.NO_LEADER_NO_DATA)
+    if raft.awaited:
+        return NotApplied(Reason.NO_LEADER_AWAITED, (_listed(raft.awaited),))
     forgetful = raft.forgetful
     if raft.may_have_forgotten:
         forgetful |= {raft.server_id}

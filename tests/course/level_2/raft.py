@@ -37,6 +37,7 @@ class Raft(Core):
     """What the rest of the project knows as a server's Raft."""
 
     forgetful: frozenset[int] = frozenset()
+    awaited: frozenset[int] = frozenset()
     votes_are_slow = False
     vote_save_us = 0
 

@@ -132,16 +132,23 @@ async def test_a_lost_directory_loses_no_acknowledged_change(make_cluster: MakeC
 
 
 async def test_data_of_an_earlier_cluster_is_not_mixed_with_a_new_one(make_cluster: MakeCluster) -> None:
-    """Two servers without data start a new cluster. The third, which has the old data, joins them later."""
+    """All servers start without data, and found a new cluster. Later, one of them gets its old disk back."""
     cluster = make_cluster(3, **QUICK_ELECTIONS)
-    await cluster.start(1, 2)
+    await cluster.start()
     async with connected(cluster.port(1)) as client:
         await client.write("precious", b"acknowledged")
-    await cluster.stop(1, 2)
-    shutil.rmtree(cluster.place(1))
-    await cluster.start(1, 3)
+    await cluster.same_everywhere()
+    await cluster.stop(1, 2, 3)
+    old_disk = cluster.place(2).rename(cluster.place(2).with_name("old-disk"))
+    for server_id in (1, 3):
+        shutil.rmtree(cluster.place(server_id))
+    await cluster.start()
     async with connected(cluster.port(1)) as client:
         await client.write("precious", b"of another cluster")
+    await cluster.same_everywhere()
+    await cluster.stop(2)
+    shutil.rmtree(cluster.place(2))
+    old_disk.rename(cluster.place(2))
     cluster.launch(2)
     for server_id in (1, 3):
         assert await cluster.exit_status(server_id) == 1
@@ -483,11 +490,19 @@ async def test_a_directory_of_another_server_or_cluster_is_refused(make_cluster:
     assert fingerprint(cluster.place(1)) == before
 
 
+async def start_and_erase(cluster: ProcessCluster, server_id: int) -> None:
+    """Found a cluster, and leave one of its servers stopped and without data."""
+    await cluster.start()
+    await cluster.same_everywhere()
+    await cluster.stop(server_id)
+    shutil.rmtree(cluster.place(server_id))
+    await cluster.leader()
+
+
 async def test_a_peer_of_another_cluster_is_refused(make_cluster: MakeCluster) -> None:
     """Its messages have no effect on the cluster's term, and both sides log the reason once."""
     cluster = make_cluster(3, **RARE_ELECTIONS)
-    cluster.launch(1, 2)
-    await cluster.leader()
+    await start_and_erase(cluster, 3)
     before = await cluster.same_everywhere()
     right = cluster.config_file.read_text()
     cluster.config_file.write_text(right.replace("under-test", "another-one"))
@@ -521,13 +536,13 @@ async def test_a_peer_of_another_cluster_is_refused(make_cluster: MakeCluster) -
 async def test_servers_with_different_lists_of_servers_refuse_each_other(make_cluster: MakeCluster) -> None:
     """According to the first one's list, two servers are a majority. The other three could lack their changes."""
     cluster = make_cluster(5, **QUICK_ELECTIONS)
+    await start_and_erase(cluster, 1)
     right = cluster.config_file.read_text()
     config = json.loads(right)
     cluster.config_file.write_text(json.dumps({**config, "servers": config["servers"][:3]}))
     cluster.launch(1)
     await eventually("server 1 has read its configuration", lambda: cluster.status(1))
     cluster.config_file.write_text(right)
-    cluster.launch(2, 3, 4, 5)
 
     async def leader() -> int | None:
         statuses = await cluster.statuses((2, 3, 4, 5)) or {}

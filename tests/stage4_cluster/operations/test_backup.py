@@ -100,11 +100,15 @@ async def test_a_survivor_of_the_lost_cluster_does_not_stop_the_restored_one(
     await fs(cluster, "write", "file", "saved")
     await fs(cluster, "backup", tmp_path / "backup")
     await cluster.stop(1, 2, 3)
+    old_disk = cluster.place(3).rename(cluster.place(3).with_name("old-disk"))
     for server_id in (1, 2):
         shutil.rmtree(cluster.place(server_id))
-    await cluster.start(1, 2)
+    await cluster.start()
     await fs(cluster, "restore", tmp_path / "backup")
-    await cluster.stop(1, 2)
+    await cluster.same_everywhere()
+    await cluster.stop(1, 2, 3)
+    shutil.rmtree(cluster.place(3))
+    old_disk.rename(cluster.place(3))
     cluster.launch(3, 1)  # Without a majority, server 1 can't apply its log.
 
     async def is_refused() -> bool:

@@ -112,7 +112,7 @@ async def test_one_server_without_the_opt_in_keeps_the_cluster_on_the_released_v
     cluster = make_cluster(3)
     cluster.prefix = WITH_A_NEW_COMMAND
     cluster.variables = OPT_IN
-    await cluster.start(1, 2)
+    cluster.launch(1, 2)
     cluster.variables = {}
     await cluster.start(3)
     for server in cluster.ids:
