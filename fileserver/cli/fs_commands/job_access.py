@@ -18,8 +18,7 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
-from fileserver.client.access.provisioning import state_of_secret
-from fileserver.client.access.users import User
+from fileserver.client.access.users import User, is_current_secret
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.options import setting, variable_for
 from fileserver.client.session import Session, run
@@ -153,8 +152,8 @@ class JobAccess:
         user = next((each for each in self._users if each.name == _user_for(job)), None)
         if user is None or stored.user != user.name or not stored.token or not self._need.is_all_of(user):
             return False
-        with suppress(BadRequestError):  # A malformed token is replaced like an outdated one.
-            return run(state_of_secret(self.session, user.name, stored.token, is_key=False)).is_current
+        with suppress(BadRequestError):  # A malformed or revoked token is replaced like an outdated one.
+            return run(is_current_secret(self.session, user.name, stored.token, is_key=False))
         return False
 
     def has_same_cluster(self) -> bool:

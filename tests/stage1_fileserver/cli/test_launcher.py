@@ -100,6 +100,24 @@ def test_the_package_runs_a_program() -> None:
     assert subprocess.check_output(command, cwd=ROOT, text=True, timeout=60).startswith("quintet ")
 
 
+IMPORT_EVERYTHING = """
+from importlib import import_module
+from pkgutil import walk_packages
+
+from fileserver.cli import fs_commands
+
+for module in walk_packages(fs_commands.__path__, f"{fs_commands.__name__}."):
+    import_module(module.name)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="some commands need Linux")
+def test_modules_that_are_loaded_on_demand_can_be_imported() -> None:
+    """Options such as --service load theirs late, and only tests with systemd get that far."""
+    done = subprocess.run([sys.executable, "-c", IMPORT_EVERYTHING], capture_output=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stderr.decode()
+
+
 HELP_OF_EVERYTHING = """
 from contextlib import suppress
 from importlib import import_module

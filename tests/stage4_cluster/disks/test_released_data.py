@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from fileserver.client import Client, ClientError, DeniedError, UnknownPastError
-from fileserver.client.access.provisioning import state_of_secret
+from fileserver.client.access.users import is_current_secret
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run
 from fileserver.model.commands import Command, Proposal, SetLegalHold, SetObjectLock, SetRetention
@@ -564,7 +564,8 @@ async def test_the_domain_locks_and_records_of_an_earlier_release_open(
             assert client.info("kept/lock").attributes["quintet-lock"] == "1"
             with pytest.raises(ClientError, match="protect"):
                 client.purge("kept/file")
-            assert run(state_of_secret(client.session, "app", revoked, is_key=False)).is_revoked
+            with pytest.raises(ClientError, match="was revoked"):
+                run(is_current_secret(client.session, "app", revoked, is_key=False))
             (domain,) = client.status()["domains"]
             assert domain.items() >= status["domain"].items()
             assert domain["lifetime_seconds"] == 101 * 86_400
