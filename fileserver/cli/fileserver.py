@@ -55,6 +55,7 @@ from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
 from fileserver.platforms import probes
+from fileserver.platforms.machine import disable_huge_pages
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, restarting, stop_reason
 from fileserver.server.directory.quarantine import REPLACED_NAME, Replaced
@@ -284,6 +285,7 @@ def permission_denied(directory: Path) -> str:
 
 def prepare_process(*, is_open: bool) -> None:
     """Apply the process-wide settings of a server."""
+    disable_huge_pages()  # The gateway inherits this.
     heap.use_one_arena()
     heap.reuse_buffers()
     gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.

@@ -12,6 +12,7 @@ if sys.platform != "win32":
     import resource
 
 _OPEN_MAX: Final = 10240  # from Apple's sys/syslimits.h
+_PR_SET_THP_DISABLE: Final = 41
 
 
 def usable_cores() -> int:
@@ -26,6 +27,20 @@ def run_only_when_idle() -> None:
     """Let this process use only the CPU time that no other wants. Only Linux can do that."""
     if sys.platform == "linux" and hasattr(os, "SCHED_IDLE"):
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
+
+def disable_huge_pages() -> None:
+    """Keep Linux from giving this process transparent huge pages. A sandbox may refuse, which is no error.
+
+    If a process frees part of a huge page, the kernel keeps all of it until memory runs out, and charges it to the
+    control group. A server would count that as used by other programs, and refuse changes too early.
+
+    Child processes inherit the setting, so don't call this in a program that runs a user's commands.
+    """
+    if sys.platform == "linux":
+        prctl = getattr(ctypes.CDLL(None), "prctl", None)
+        if prctl is not None:
+            prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
 
 
 def hidden_open_files_max() -> int | None:

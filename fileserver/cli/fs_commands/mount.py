@@ -35,6 +35,7 @@ from fileserver.mount.fuse.mounting import (
     hidden_files_warning,
 )
 from fileserver.mount.options import MountOptions
+from fileserver.platforms.machine import disable_huge_pages
 from fileserver.protocol.fields import NOBODY
 from fileserver.protocol.requests import MOUNT_MARK, Introduce
 from fileserver.systemd import notify
@@ -116,6 +117,7 @@ def mount(
             report=warn,
         )
         _allow_many_files()
+        disable_huge_pages()
         logging.basicConfig(format="%(message)s")
         cluster.follow_rotations(waits=True)
         client = cluster.client_options()
