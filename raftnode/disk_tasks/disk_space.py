@@ -151,7 +151,7 @@ class DiskSpace:
             return 0
         leads = self._raft.is_leader
         refusal = self._refusal()
-        refuses_growth = leads and self.refuses_growth
+        refuses_growth = leads and (self.is_memory_full or self.others_lack_memory)
         takes_recovery = refuses_growth and self.has_memory_for_recovery and self.others_take_recovery
         return (
             (is_full and _Flags.DISK_FULL.value)
@@ -251,10 +251,10 @@ class DiskSpace:
         return reserve.allowance_left_bytes if self.shortage() == Shortage.RESERVE else reserve.unused_allowance_bytes
 
     @property
-    def refuses_growth(self) -> bool:
-        """Whether to refuse changes that need memory, because some server's is nearly full."""
-        if self.is_memory_full or not self._has_flags:
-            return self.is_memory_full
+    def others_lack_memory(self) -> bool:
+        """Whether another server reports that memory is nearly full. The leader reports for all of them."""
+        if not self._has_flags:
+            return False
         leader = self._raft.leader_id
         if leader == self._raft.server_id:
             return bool(self._saying(_Flags.MEMORY_FULL))

@@ -144,7 +144,10 @@ class ClusterBackend:
         self.memory.check()
         if is_for_recovery and self.has_memory_for_recovery():
             return None
-        elsewhere = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if self._node.disk_space.refuses_growth else None
+        return self._memory_refusal()
+
+    def _memory_refusal(self) -> Error | None:
+        elsewhere = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if self._node.disk_space.others_lack_memory else None
         return self.memory.refusal or elsewhere
 
     def _date_older_files(self) -> None:
@@ -286,8 +289,7 @@ class ClusterBackend:
             or len(node.submissions) > PENDING_BATCHES_MAX
         ):
             return Busy(Reason.OVERLOADED)
-        memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
-        return self._redirect() or self._clock.unavailable or self.memory.refusal or memory_full
+        return self._redirect() or self._clock.unavailable or self._memory_refusal()
 
     def has_memory_for_recovery(self) -> bool:
         """See Backend."""

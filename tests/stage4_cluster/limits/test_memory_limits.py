@@ -63,6 +63,27 @@ async def test_a_server_with_little_memory_is_not_filled_through_others(
         await eventually("changes are accepted without the limited server", is_accepted)
 
 
+async def test_a_lone_server_never_blames_another_for_its_memory(make_cluster: MakeCluster) -> None:
+    """The first change after the shortage is the critical one, so nothing may wake the server before it."""
+    cluster = make_cluster(1)
+    await cluster.start()
+    pid = cluster.pid(1)
+    async with connected(cluster.port(1)) as client:
+
+        async def is_refused() -> bool:
+            return b"memory" in await client.ask(change("write", "kept", b"y"))
+
+        async def has_recovered() -> bool:
+            return "there is memory again" in cluster.log(1)
+
+        await client.write("kept", b"x")
+        resource.prlimit(pid, resource.RLIMIT_AS, (mapped_bytes(pid) + LITTLE_BYTES, resource.RLIM_INFINITY))
+        await eventually("changes are refused", is_refused)
+        resource.prlimit(pid, resource.RLIMIT_AS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+        await eventually("the server has memory again", has_recovered, poll=0.002)
+        assert (await client.ask(change("write", "kept", b"z"))).startswith(b"OK ")
+
+
 @pytest.mark.slow
 async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
