@@ -155,12 +155,14 @@ def _received(download: Download) -> Iterator[Item]:
             run(download.receive())
     except NotAppliedError as error:
         why = str(error)
-        if download.streamed_bytes:  # In the middle of content, closing the connection is all that a server can do.
+        if download.streamed_bytes:
             dumped_name, _ = expect(FilePage, download.item).files[0]
             name, _, _ = dumped_name.partition(SEPARATOR)
             path = path_of(name).decode(errors="replace")
-            why += f" while sending {path}; bin/fs verify shows whether that is damaged"
-        raise Interrupted(why) from error
+            why += f" while sending {path}"
+        # A server also closes the connection if it can't read some content. That is rare, and `health` reports it.
+        advice = "The server may have been restarted: try again, and run bin/fs health if that fails too"
+        raise Interrupted(f"{why}. {advice}") from error
 
 
 def items_in(pieces: Iterable[bytes]) -> Iterator[Item]:

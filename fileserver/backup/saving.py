@@ -27,8 +27,11 @@ from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_fil
 from raftnode import portable
 
 EVERYTHING: Final = queries.Dump(with_settings=True, with_details=True, skips_lost=True, dump_format=NEWEST_REQUEST)
-ATTEMPTS: Final = 3
-"""How often to begin. If a server stops in the middle, the backup starts again with another one."""
+ATTEMPTS: Final = 10
+"""How often to begin. If a server stops in the middle, the backup starts again with another one.
+
+A rolling restart can interrupt it once for each server, so this exceeds the size of a cluster.
+"""
 
 
 def save(

@@ -20,6 +20,7 @@ from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a @7 {}\r\nabc\r\n"
 STOPPED = b"DUMP 3 9\r\n" + FILE + b"ERR_BUSY 0 closes\r\n"
+CUT_OFF = b"DUMP 3 9\r\n" + FILE + b"FILE 3 9000000 0 large @7 {}\r\nthe server closes"
 WHOLE = b"DUMP 2 1\r\n" + FILE + b"END\r\n"
 
 
@@ -30,6 +31,21 @@ async def test_a_backup_starts_again_with_the_next_server() -> None:
             dump = await in_thread(lambda: save(client, file, progress))
     assert (dump.head.version, progress.files, progress.size_bytes) == (2, 1, 3)
     assert b"".join(ArchiveReader(BytesIO(file.getvalue())).pieces()).startswith(WHOLE)
+
+
+async def test_a_backup_outlasts_a_rolling_restart_of_five_servers() -> None:
+    async with scripted(*(Script(CUT_OFF, WHOLE) for _ in range(5))) as servers:
+        with Client(servers, timeout_seconds=10) as client:
+            dump = await in_thread(lambda: save(client, BytesIO(), Count()))
+    assert dump.head.version == 2
+
+
+async def test_a_stream_that_is_cut_off_blames_no_damage() -> None:
+    async with scripted(Script(CUT_OFF)) as servers:
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(Interrupted) as raised:
+            await in_thread(lambda: save(client, BytesIO(), Count(), is_stream=True))
+    assert "while sending large. The server may have been restarted: try again" in str(raised.value)
+    assert "damage" not in str(raised.value)
 
 
 async def test_a_backup_gives_up_in_the_end() -> None:
