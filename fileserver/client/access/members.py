@@ -54,6 +54,15 @@ class MemberChange:
         groups = {"voters": self.voters, "learners": self.learners}
         return json.dumps({name: [each.to_document() for each in group.values()] for name, group in groups.items()})
 
+    def still_applies_to(self, present: Mapping[int, MemberStatus]) -> bool:
+        """Return whether the cluster has since only continued an earlier change, as by promoting a new server."""
+        earlier = MemberChange(self._present)
+        later = MemberChange(present)
+        has_same_goal = (earlier.voters, earlier.learners) == (later.voters, later.learners)
+        departed = self._present.keys() - present.keys()
+        # A replacement that has been completed can't be cancelled any more.
+        return has_same_goal and departed.isdisjoint(self.voters)
+
     def _drop(self, server_id: int) -> None:
         if server_id not in self._present:
             raise ValueError(f"server {server_id} isn't a member; these are: {', '.join(map(str, self._present))}")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
+from collections.abc import Callable
 from urllib.request import urlopen
 
 import attrs
@@ -11,10 +13,13 @@ import pytest
 import trio
 
 from fileserver.client import Client
+from fileserver.client.access.members import MemberChange
 from fileserver.config import load_config
 from fileserver.local_cluster.resizing import change_members
 from tests.support.clusters import MakeCluster, ProcessCluster, eventually, run_program
+from tests.support.mounts import until
 from tests.support.operations.members import change, pairs, voters_are
+from tests.support.programs import invoke
 from tests.support.steady_work import more_than, steady_work
 
 
@@ -43,6 +48,50 @@ async def test_a_cluster_moves_to_other_servers_without_a_client_noticing(make_c
     await cluster.same_everywhere()
     with Client([f"127.0.0.1:{cluster.port(5)}"]) as client:
         assert [int(client.read(f"counter-{number}").content) for number in range(3)] == counts
+
+
+def add_third_server(
+    cluster: ProcessCluster, monkeypatch: pytest.MonkeyPatch, meanwhile: Callable[[], object]
+) -> subprocess.CompletedProcess[bytes]:
+    """Run ``members add``, and let something happen after it has looked at the members."""
+    add = MemberChange.add
+
+    def add_late(*arguments, **options) -> None:
+        meanwhile()
+        add(*arguments, **options)
+
+    monkeypatch.setattr(MemberChange, "add", add_late)
+    command = "--servers", f"127.0.0.1:{cluster.port(1)}", "members", "add", *pairs(cluster, 3)
+    return invoke("fs", *command)
+
+
+async def test_a_promotion_does_not_refuse_the_next_addition(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    change(cluster, (1,), "add", *pairs(cluster, 2))
+
+    def promote() -> None:
+        cluster.launch(2)
+        with Client(f"127.0.0.1:{cluster.port(1)}") as client:
+            until(lambda: all(each["voter"] for each in client.status()["servers"]), 60)
+
+    done = add_third_server(cluster, monkeypatch, promote)
+    assert done.returncode == 0, done.stderr
+    assert [each["id"] for each in (await cluster.status(1))["servers"] if each["wanted"]] == [1, 2, 3]
+
+
+async def test_an_addition_does_not_undo_a_concurrent_removal(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    change(cluster, (1,), "add", *pairs(cluster, 2))
+    done = add_third_server(cluster, monkeypatch, lambda: change(cluster, (1,), "remove", "2"))
+    assert done.returncode == 4
+    assert b"the members have been changed at the same time" in done.stderr
+    assert [each["id"] for each in (await cluster.status(1))["servers"]] == [1]
 
 
 async def test_a_removed_server_stops_again_when_it_is_started(make_cluster: MakeCluster) -> None:

@@ -297,7 +297,7 @@ def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
         credentials = nullcontext(cluster.auth()) if status.members_restricted else valid_everywhere(cluster, client)
         try:
             with credentials as auth, Members(cluster.client_with(auth), status) as admin:
-                admin.call(LEADER, ChangeMembers(status.members_index, change.document().encode()))
+                _send(cluster, client, admin, change)
         except VersionError:
             fail("the members have been changed at the same time: look at them and try again", Exit.NOT_APPLIED)
         except DeniedError:
@@ -311,6 +311,22 @@ def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
                 _wait(cluster, observer, {*change.voters, *change.learners})
             except NotAppliedError as error:
                 fail(f"the change has begun, but no member can be reached from here: {error}", Exit.OUTCOME_UNKNOWN)
+
+
+def _send(cluster: ClusterAccess, client: Client, admin: Members, change: MemberChange) -> None:
+    """Begin a change. Raises VersionError if somebody else has changed the members since ``admin`` got its status."""
+    status = admin.status
+    deadline = time.monotonic() + cluster.timeout_seconds
+    while True:
+        try:
+            admin.call(LEADER, ChangeMembers(status.members_index, change.document().encode()))
+        except VersionError:  # The leader's own steps towards the wanted members count as changes too.
+            time.sleep(POLL_SECONDS)
+            status = _leaders_status(cluster, client)
+            if not change.still_applies_to(servers_of(status)) or time.monotonic() > deadline:
+                raise
+        else:
+            return
 
 
 def _wait(cluster: ClusterAccess, client: Client, members_wanted: set[int]) -> None:
