@@ -32,6 +32,9 @@ class MemoryGroup:
         if self._is_version_1:
             (self._directory / "memory.limit_in_bytes").write_text(str(size_bytes))
             (self._directory / "memory.swappiness").write_text("0")
+            # Version 1 counts socket buffers separately, and only once they have a limit. This one is never reached.
+            with suppress(OSError):
+                (self._directory / "memory.kmem.tcp.limit_in_bytes").write_text(str(1 << 40))
             return
         (self._directory / "memory.max").write_text(str(size_bytes))
         swap = self._directory / "memory.swap.max"
@@ -45,6 +48,13 @@ class MemoryGroup:
     def anonymous_bytes(self) -> int:
         """Return the memory of the processes. The kernel's own peak is useless, because cached files fill any limit."""
         return self._number("memory.stat", "rss" if self._is_version_1 else "anon")
+
+    def socket_bytes(self) -> int:
+        """Return the size of the processes' socket buffers. Only version 2 counts them against the limit."""
+        if not self._is_version_1:
+            return self._number("memory.stat", "sock")
+        usage = self._directory / "memory.kmem.tcp.usage_in_bytes"
+        return int(usage.read_text()) if usage.exists() else 0
 
     def oom_kills(self) -> int:
         """Return how many processes the kernel has killed for lack of memory."""

@@ -56,8 +56,9 @@ class SmallMachine(Machine):
         super().__init__(home / "server", port, stack)
         self.home = home
         self.group = stack.enter_context(memory_group(memory_bytes))
+        self.memory_bytes = memory_bytes
         self.peak_bytes = 0
-        """The most anonymous memory that the machine's programs have had together. Tests can reset it."""
+        """The most that the programs' anonymous memory and socket buffers have taken together. Tests can reset it."""
         user = ordinary_user()
         home.mkdir()
         if user:
@@ -95,7 +96,7 @@ class SmallMachine(Machine):
 
     def _record_peak(self, has_ended: Event) -> None:
         while not has_ended.wait(_SAMPLE_SECONDS):
-            self.peak_bytes = max(self.peak_bytes, self.group.anonymous_bytes())
+            self.peak_bytes = max(self.peak_bytes, self.group.anonymous_bytes() + self.group.socket_bytes())
 
 
 @contextmanager
@@ -126,6 +127,7 @@ def surviving(site: Site, growth_bytes_max: int = 32 * MIB) -> Iterator[None]:
     yield
     for machine, (pids, used_bytes) in before.items():
         assert machine.group.oom_kills() == 0
+        assert machine.peak_bytes <= machine.memory_bytes, "cgroup v2, which counts sockets, would have run out"
         assert pids <= machine.group.pids(), "a process has exited"
         with site.admin(machine) as admin:
             admin.write("written-afterwards", b"hello")
