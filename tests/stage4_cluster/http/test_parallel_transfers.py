@@ -21,7 +21,7 @@ from tests.support.forms import CONTENT_TYPE, form_body
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS
 from tests.support.s3.public_bucket import PublicBucket, response_on, status_on
-from tests.support.small_machines import small_cluster, surviving
+from tests.support.small_machines import MIB, small_cluster, surviving
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux("cgroups"), pytest.mark.timeout(280)]
 
@@ -130,6 +130,22 @@ def test_queued_uploads_may_stop_waiting_for_100_continue(bucket):
 
     assert outcomes(upload) == {200: STREAMS}
     assert_all_stored(bucket, "impatient/")
+
+
+def test_parallel_bulk_deletes_take_little_memory_and_return_it(site, bucket):
+    objects = "".join(f"<Object><Key>logs/2026/part-{number:05}.json</Key></Object>" for number in range(1000))
+    body = f"<Delete>{objects}</Delete>".encode()
+    machine = site.machines[0]
+    before_bytes = machine.peak_bytes = machine.group.anonymous_bytes()
+
+    def delete(_number):
+        with bucket.connect() as connection:
+            connection.settimeout(200)
+            connection.sendall(bucket.delete_objects(body))
+            return status_on(connection)
+
+    assert outcomes(delete, 100) == {200: 100}
+    assert machine.peak_bytes - before_bytes < 64 * MIB
 
 
 def test_uploads_of_unknown_length_are_limited_too(site, bucket):

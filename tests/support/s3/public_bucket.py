@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import socket
 import ssl
+from base64 import b64encode
 from http.client import HTTPResponse
 from typing import Final
 from urllib.parse import urlsplit
+
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site
 from tests.support.s3_clients import s3_client
@@ -51,6 +57,14 @@ class PublicBucket:
     def put(self, key: str, size_bytes: int, *headers: str) -> bytes:
         """Return the head of the admin's upload."""
         return self.head("PUT", self._signed("put_object", key), f"Content-Length: {size_bytes}", *headers)
+
+    def delete_objects(self, document: bytes) -> bytes:
+        """Return the admin's DeleteObjects request."""
+        md5 = b64encode(hashlib.md5(document, usedforsecurity=False).digest()).decode()
+        request = AWSRequest("POST", f"https://127.0.0.1:{self.port}/pub?delete", {"Content-MD5": md5}, document)
+        S3SigV4Auth(Credentials("admin", self.secret_key), "s3", "us-east-1").add_auth(request)
+        headers = (f"{name}: {value}" for name, value in request.headers.items())
+        return self.head("POST", "/pub?delete", f"Content-Length: {len(document)}", *headers) + document
 
     def connect_tcp(self) -> socket.socket:
         return socket.create_connection(("127.0.0.1", self.port), PATIENCE_SECONDS)
