@@ -175,7 +175,11 @@ class IncompleteError(ClientError):
 
 
 class LockHeldError(ClientError):
-    """Another client has held the lock for as long as the caller wanted to wait, or a file to revert is locked."""
+    """Another client has held the lock for as long as the caller wanted to wait, or a file to change is locked."""
+
+
+class LockAsDataError(LockHeldError, BadRequestError):
+    """The call would store data in the file of a held lock, so waiting for the lock wouldn't help."""
 
 
 class LockLostError(ClientError):

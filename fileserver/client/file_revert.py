@@ -26,6 +26,7 @@ from fileserver.client.history.losses import beyond_history, without_rule
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.locks.fenced_session import FencedSession
+from fileserver.client.locks.refusals import refuse_held_lock
 from fileserver.client.selection.clashes import existing, refuse_clash
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt, FoundInstant
@@ -105,7 +106,7 @@ async def revert_version(
     await require_upgraded(session)
     await refuse_clash(session, name, version)
     before = await _current(session, name)
-    _refuse_held_lock(name, before)
+    _refuse_current_lock(name, before)
     removals = await _removals_of(session, name, version)
     if before.version != version and not removals.began_permanent(name):
         await _refuse_released_lock(session, name, version)
@@ -256,7 +257,8 @@ async def _removals_of(session: AnySession, name: Name, version: int) -> Removal
         return Removals()
 
 
-def _refuse_held_lock(name: Name, current: File) -> None:
+def _refuse_current_lock(name: Name, current: File) -> None:
+    refuse_held_lock(name, current)
     if is_lock(current):
         text = name.decode(errors="replace")
         raise BadRequestError(f"{text} is a lock, which a revert never replaces: wait until it is released")
@@ -274,7 +276,7 @@ async def _write_again(
 ) -> int:
     """Bring back a version that only the history has, and return the new version."""
     current = await _current(session, name)
-    _refuse_held_lock(name, current)
+    _refuse_current_lock(name, current)
     required = current.version if if_version is None else if_version
     with await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True)) as download:
         old = expect(Excerpt, download.item)

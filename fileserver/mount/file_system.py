@@ -34,6 +34,7 @@ from fileserver.client.history.past import find_instant, skipping_notes
 from fileserver.client.session import Session, Task, files_in, status_in
 from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import At
+from fileserver.model.locks.lock_marks import is_held_lock
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, Info, ListFiles, MayWrite
 from fileserver.model.sqlite_files import SHARED_MEMORY_SUFFIX
@@ -363,9 +364,12 @@ class FileSystem:
     async def _open(self, process: Process, node: Node, flags: int) -> Opened:
         is_writable = _is_for_writing(flags)
         if is_writable:
+            # Shells ignore the error of a close, so refuse now what the cluster would refuse then.
             self._lease.check_writable()
-            if not self._may_write_all:  # Shells ignore the error of a close.
+            if not self._may_write_all:
                 await self._remote.call(MayWrite(node.name))
+            if is_held_lock(node.name, node.file) and not node.is_gone:
+                raise failure(errno.EBUSY)
         handle = next(self._handles)
         keeps_content = node.cached.drops == node.cached.completed_drops
         file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.cached.drops)

@@ -54,6 +54,7 @@ _ERROR_NUMBERS: Final = {
     Reason.TOO_MUCH_WORK: errno.EXDEV,
     Reason.PATH_TOO_LONG: errno.ENAMETOOLONG,
     Reason.TOO_MANY_ATTRIBUTES: errno.ENOSPC,
+    Reason.IN_USE: errno.EBUSY,
     Reason.LOCKED: errno.EAGAIN,
     Reason.TOO_MANY_LOCKS: errno.ENOLCK,
 }

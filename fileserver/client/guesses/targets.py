@@ -11,17 +11,17 @@ from contextlib import suppress
 from fileserver.client.arguments import folder_target_error
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, LockAsDataError, NoSuchFileError
 from fileserver.model import commands
 from fileserver.model.answers import Metadata
 from fileserver.model.queries import ListFiles, Stat
 
 
-def lock_error(name: bytes) -> BadRequestError:
+def lock_error(name: bytes, version: int) -> LockAsDataError:
     """Return the error for treating a lock's file as data."""
     text = name.decode()
-    error = BadRequestError(
-        f"{text} is the file of a held lock, election or announcement, so it can't store data: "
+    error = LockAsDataError(
+        f"{text} is the file of a held lock, election or announcement, so it can't store data (version {version}): "
         f"use two different names, such as lock({text + '.lock'!r}) for the data in {text!r}. "
         "To change an announcement, call announce() again"
     )
@@ -30,7 +30,7 @@ def lock_error(name: bytes) -> BadRequestError:
 
 
 async def refuse_own_locks(session: Session, changes: Iterable[commands.Command]) -> None:
-    """Raise BadRequestError if a change would overwrite a lock that this client holds."""
+    """Raise LockAsDataError if a change would overwrite a lock that this client holds."""
     held = session.held_locks.copy()
     for change in changes:
         match change:
@@ -51,7 +51,7 @@ async def refuse_own_locks(session: Session, changes: Iterable[commands.Command]
             with suppress(NoSuchFileError):  # The lock may have been lost without the holder noticing yet.
                 current = expect(Metadata, await session.call(Stat(name))).file
                 if current.version == held[name]:
-                    raise lock_error(name)
+                    raise lock_error(name, current.version)
 
 
 async def refuse_existing_folder(session: Session, command: commands.Copy | commands.Rename) -> None:

@@ -20,7 +20,14 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    LockHeldError,
+    NoSuchFileError,
+    NotAppliedError,
+    VersionError,
+)
 from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.contender import REPLY_SECONDS, Terms
 from fileserver.client.locks.exiting import EXIT_SECONDS, give_up_at_exit
@@ -86,7 +93,7 @@ class Announcer:
                 await self._is_decided.wait()
                 if self._start_error is not None:
                     raise self._start_error
-        except (BadRequestError, NotAppliedError):
+        except (BadRequestError, LockHeldError, NotAppliedError):
             raise  # Nothing was written.
         except BaseException:
             await self.stop()

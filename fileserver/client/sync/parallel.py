@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 
 import anyio
 
-from fileserver.client.errors import BadRequestError, ClientError
+from fileserver.client.errors import BadRequestError, ClientError, LockHeldError
 from fileserver.client.sync.report import Meter, Report, reason_for
 from fileserver.model.errors import Reason
 
@@ -50,7 +50,7 @@ def _concerns_one_file(error: OSError | ClientError) -> bool:
         return True
     if error.reason is Reason.WRONG_TOKEN:  # Each remaining file would sign in again, and be refused.
         return False
-    return isinstance(error, BadRequestError) or error.reason is Reason.CONTENT_DAMAGED
+    return isinstance(error, BadRequestError | LockHeldError) or error.reason is Reason.CONTENT_DAMAGED
 
 
 async def gathered(ask: Callable[[bytes], Awaitable[Result]], paths: Collection[bytes]) -> dict[bytes, Result]:

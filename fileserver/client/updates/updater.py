@@ -64,7 +64,7 @@ class Updater:
         """Return the new version, or None after a conflict."""
         old = await self._read(name, missing_ok=create)
         if old is not None and is_lock(old.file):
-            raise lock_error(name)
+            raise lock_error(name, old.file.version)
         old_content = b"" if old is None else bytes_of(old.content)
         content = encode_content(call_function(function, old_content))
         with suppress(VersionError, NoSuchFileError):

@@ -7,7 +7,14 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Final
 
-from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError, UnsupportedError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DeniedError,
+    LockHeldError,
+    NotAppliedError,
+    UnsupportedError,
+)
 from fileserver.gateway.http.messages import IncompleteBody, Response
 from fileserver.gateway.s3 import xml
 from fileserver.host.http.errors import Problem
@@ -90,7 +97,7 @@ def translated(error: S3Error | ClientError | Problem) -> S3Error:
             return S3Error("IncompleteBody", text)
         case Problem():
             return S3Error(_CODE_OF_STATUS.get(error.status, "InvalidRequest"), text, error.headers)
-        case DeniedError():
+        case DeniedError() | LockHeldError():
             return S3Error("AccessDenied", f"Access Denied: {text}")
         case UnsupportedError():
             return S3Error("NotImplemented", text)

@@ -62,7 +62,7 @@ def machine_of(lease: bytes) -> str:
 
 
 def in_use(name: Name, holder: str) -> Invalid:
-    """Return the error for a file that can't be reverted or restored because it is locked."""
+    """Return the error for a file that can't be changed because it is locked."""
     shown = name if len(name) <= _SHOWN_NAME_BYTES_MAX else b"..." + name[-_SHOWN_NAME_BYTES_MAX:]
     return Invalid(Reason.IN_USE, (shown.decode(errors="ignore"), holder))
 

@@ -15,9 +15,11 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model.attributes.metadata_table import Origin
-from fileserver.model.files import Attributes, File, PackedOrigin
+from fileserver.model.errors import Invalid
+from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED
 from fileserver.model.keeping.ttls import began_permanent
+from fileserver.model.locks.file_locks import in_use
 
 LOCK_MARK: Final = ("quintet-lock", "1")
 ANNOUNCER_KEY: Final = "quintet-announcer"
@@ -35,6 +37,21 @@ def is_lock(file: File, recorded_ttl: int | None = None) -> bool:
     if _has_lock_field(file.origin):
         return True
     return LOCK_MARK in file.attributes and _is_marked_lock(file, recorded_ttl)
+
+
+def is_held_lock(name: Name, file: File) -> bool:
+    """Return whether a current file is a lock or an election, which exclude others. Waiters and announcers don't."""
+    return is_lock(file) and not is_waiter(name) and not is_announcement(file)
+
+
+def is_waiter(name: Name) -> bool:
+    """Return whether a name is that of a place in a queue."""
+    return name[: -2 * QUEUE_TOKEN_BYTES].endswith(QUEUE_INFIX)
+
+
+def lock_held(name: Name, version: int) -> Invalid:
+    """Return the error for a change that would take a lock from its holder."""
+    return in_use(name, f"the holder of version {version}")
 
 
 def was_lock(file: File) -> bool:

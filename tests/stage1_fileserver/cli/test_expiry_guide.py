@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from fileserver import testing
-from fileserver.client import BadRequestError, Client, GoneError
+from fileserver.client import BadRequestError, Client, GoneError, LockHeldError
 from fileserver.client.history import removals
 from fileserver.client.undo import applying
 from fileserver.model.locks.lock_marks import LOCK_MARK
@@ -263,7 +263,10 @@ def test_the_deadline_stays(scene, way):
 
 def test_a_held_lock_is_not_copied_onto_itself(scene):
     scene.client.delete(scene.a)
-    with scene.client.lock(scene.a), pytest.raises(scene.s3.exceptions.ClientError, match="is a held lock"):
+    with (
+        scene.client.lock(scene.a),
+        pytest.raises(scene.s3.exceptions.ClientError, match=r"AccessDenied.* locked"),
+    ):
         replace_metadata(scene)
 
 
@@ -545,7 +548,7 @@ def test_a_held_lock_is_not_replaced(scene, prefix):
     scene.client.delete(scene.a)
     with scene.client.lock(scene.a) as lock:
         for way in FILE_REVERTS:
-            with pytest.raises((BadRequestError, AssertionError), match="is a lock"):
+            with pytest.raises((LockHeldError, AssertionError), match=f"holder of version {lock.version}:"):
                 scene.do(way)
         assert scene.client.stat(scene.a).version == lock.version
 

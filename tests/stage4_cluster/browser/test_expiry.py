@@ -168,6 +168,8 @@ def test_locks_are_not_brought_back(page: Page, client: Client, web: Web) -> Non
     page.goto("/#/files/jobs/")
     choose(page, "Delete all files")
     press(page.get_by_role("dialog"), "Delete")
+    expect_notice(page, "Not deleted, because they are held locks")
+    client.delete("jobs/lock", client.stat("jobs/lock").version)
     press(page, "Undo")
     expect_notice(page, "Undid the deletion of 1 file. 1 file came back with no expiry")
     assert not client.exists("jobs/lock")

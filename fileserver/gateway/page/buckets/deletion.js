@@ -112,7 +112,7 @@ async function empty({ files, kept }, bucket, entries, { has_rules: hasRules }) 
   if (marker === undefined || marker.size > 0) await files.write(bucket, "", marker?.version ?? null);
   if (hasRules) await kept.purge(bucket); // If protection prevents this, the files are still there.
   const doomed = entries.filter((entry) => entry !== marker);
-  const { done } = await removeAll(files, doomed);
+  const { done } = await removeAll(files, doomed.filter(({ isLock }) => !isLock));
   if (done.length < doomed.length) {
     const left = plural(doomed.length - done.length, "file");
     throw new Error(`The bucket wasn't deleted, because ${left} changed or couldn't be deleted. The others are gone.`);

@@ -24,13 +24,16 @@ const TOGETHER_MS = 60_000;
 const UNDONE_AT_ONCE = 10_000;
 /** An undo takes back this many files atomically. */
 const DELETED_AT_ONCE = 500;
+const LOCKS_SKIPPED = "Not deleted, because they are held locks";
 
 /** Delete files, and folders with everything in them, after a question. A bucket keeps its marker, and so stays. */
 export async function deleteEntries(page, entries) {
   const { files } = page;
   const found = await attempt(() => filesOf(files, entries));
   if (found === undefined) return;
-  const all = found.filter(({ path, size: bytes }) => !isBucket(path) || bytes > 0);
+  const locks = found.filter(({ isLock }) => isLock).map(({ path }) => path);
+  const all = found.filter(({ path, size: bytes, isLock }) => !isLock && (!isBucket(path) || bytes > 0));
+  if (all.length === 0 && locks.length > 0) return complain(LOCKS_SKIPPED, locks);
   const folder = entries.length === 1 ? entries[0].path : null;
   const bytes = all.reduce((sum, each) => sum + each.size, 0);
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
@@ -52,6 +55,7 @@ export async function deleteEntries(page, entries) {
   const action = undoAction(page, canUndo ? periods : [], report);
   notify(`Deleted ${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`, { action });
   complain("Not deleted, because somebody has just changed them", changed);
+  complain(LOCKS_SKIPPED, locks);
 }
 
 function titleFor(entries) {
@@ -99,8 +103,10 @@ export async function removeAll(files, all) {
 /** Return the files among some entries and below them, each once. */
 async function filesOf(files, entries) {
   const byPath = new Map();
+  const locks = await files.heldLocks(entries);
   for (const entry of entries) {
-    const found = entry.isFolder ? await files.list(entry.path, { isRecursive: true }) : [{ ...entry }];
+    const { path, isFolder } = entry;
+    const found = isFolder ? await files.list(path, { isRecursive: true }) : [{ ...entry, isLock: locks.has(path) }];
     for (const file of found) byPath.set(file.path, file);
   }
   return [...byPath.values()];

@@ -5,7 +5,7 @@ import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
-import { isRecorded, notifyUndone, periodOf, undoAction } from "../past/undo.js";
+import { complain, isRecorded, notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { confirmLeavingSettings } from "./left_behind.js";
 import { forEach } from "./parallel.js";
 import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath } from "./paths.js";
@@ -61,7 +61,11 @@ export async function move(page, entries, start) {
     },
   });
   if (!pressed) return;
-  const moves = planned().filter(({ path, to }) => path !== to);
+  const locks = await attempt(() => page.files.heldLocks(outer));
+  if (locks === undefined) return;
+  const moves = planned().filter(({ path, to }) => path !== to && !locks.has(path));
+  complain("Not moved, because they are held locks", [...locks]);
+  if (moves.length === 0) return;
   await execute(page, moves, (done) => `Moved ${what(done)} to ${shownPath(asFolder(field.value)) || "All files"}`);
 }
 

@@ -1,7 +1,7 @@
 /** Requests about files. Every change has a condition, so nobody's work is overwritten and repetitions do no harm. */
 
 import { fateOf } from "../file/fate.js";
-import { isSafeInUrl } from "./paths.js";
+import { folderOf, isSafeInUrl } from "./paths.js";
 
 /** The most that is loaded to be shown. Downloads and uploads have no such limit. */
 export const SHOWN_BYTES_MAX = 64 << 20;
@@ -17,6 +17,7 @@ const COMPARED_BYTES = 8 << 20;
  * @property {number} size in bytes
  * @property {number|null} modifiedMs null if it isn't known
  * @property {number|null} expiresAtMs null if never
+ * @property {boolean} [isLock] whether it is a held lock; only a listing tells
  * @property {Fate|null} fate null until the server has been asked about a new version
  */
 
@@ -56,6 +57,16 @@ export class Files {
     const pages = [];
     for await (const page of this.pages(prefix, options)) pages.push(page);
     return pages.flat();
+  }
+
+  /** Return the paths of the held locks among some entries, which may have come from a watch. */
+  async heldLocks(entries) {
+    const expiring = new Set(entries.filter(({ expiresAtMs }) => expiresAtMs).map(({ path }) => path));
+    const locks = new Set();
+    for (const folder of new Set([...expiring].map(folderOf))) {
+      for (const { path, isLock } of await this.list(folder)) if (isLock && expiring.has(path)) locks.add(path);
+    }
+    return locks;
   }
 
   /** Return the entry of a file, or null if there is none. */
@@ -201,7 +212,7 @@ export class Files {
       headers: { ...this.clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
       accept: [404, 412],
     }).catch((error) => {
-      // Here, 409 is a refusal to split a database, which permission to replace files wouldn't resolve.
+      // Here, 409 is about a held lock or a split database, which permission to replace files wouldn't resolve.
       throw error.status === 409 ? new Error(error.message) : error;
     });
     if (answer.ok && witness === undefined) return versionOf(answer);
@@ -326,7 +337,7 @@ function entryOf(json) {
   const { path, version, size, modified, expires_in: expiresIn } = json;
   const expiresAtMs = expiresIn ? Date.now() + expiresIn * 1000 : null;
   const modifiedMs = Date.parse(modified) || null;
-  return { path, isFolder: false, version, size, modifiedMs, expiresAtMs, fate: fateOf(json) };
+  return { path, isFolder: false, version, size, modifiedMs, expiresAtMs, isLock: Boolean(json.lock), fate: fateOf(json) };
 }
 
 function expiry(expiresAtMs) {

@@ -3,6 +3,7 @@
 import { attempt } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
+import { complain } from "../past/undo.js";
 import { whyInvalidPath } from "./paths.js";
 import { askToReplace } from "./questions.js";
 import { fileTarget } from "./requests.js";
@@ -67,8 +68,10 @@ export class Uploads {
   /** Upload files into a folder: `{file, path}`. Ask first if that would replace others. */
   async #add(chosen, folder) {
     const present = await this.#filesInTheWay(chosen, folder);
+    const isLock = (path) => present.get(path)?.isLock;
+    complain("Not replaced, because they are held locks", chosen.map(({ path }) => path).filter(isLock));
     const uploads = chosen
-      .filter(({ path }) => !(path.endsWith("/") && present.has(path)))
+      .filter(({ path }) => !isLock(path) && !(path.endsWith("/") && present.has(path)))
       .map(({ file, path }) => ({ file, path, folder, version: present.get(path)?.version ?? null }));
     const existing = uploads.filter(({ version }) => version !== null).map(({ path }) => path);
     const answer = existing.length > 0 ? await askToReplace(existing) : "replace";

@@ -22,6 +22,7 @@ from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
 from fileserver.model.keeping.kept import NO_FATE, Instant, Partly, Unknown
+from fileserver.model.locks.lock_marks import is_held_lock
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
 from fileserver.protocol.details import encode_whole_fate, format_date
@@ -80,10 +81,11 @@ class _Page:
             expires_in = file.exptime(page.clock_us) if self.instant is None else 0
             modified = format_date(file.modified_us)
             fate = encode_whole_fate(page.fates.get(name, NO_FATE))
+            lock = '"lock": true, ' if expires_in and is_held_lock(name, file) else ""
             files.append(
                 f'{{"name": {_quoted(self.last_name)}, "path": {_quoted(path.decode())}, '
                 f'"version": {file.version}, "size": {file.size}, "expires_in": {expires_in or "null"}, '
-                f'"modified": {_quoted(modified) if modified else "null"}, {fate}}}'
+                f'"modified": {_quoted(modified) if modified else "null"}, {lock}{fate}}}'
             )
         return files
 

@@ -68,7 +68,7 @@ _DESCRIBED: Final[Json] = {
     "expires_in": _NULLABLE_SECONDS,
     "modified": _MODIFIED,
 }
-_FILE: Final = _object(_DESCRIBED, **_FATE)
+_FILE: Final = _object(_DESCRIBED, lock={**_BOOLEAN, "description": "only present for a held lock"}, **_FATE)
 _DATE: Final[Json] = {"type": "string", "format": "date-time"}
 _WHEN: Final[Json] = {**_TEXT, "pattern": "^([0-9]{1,18}|[0-9]{4}-.+)$"}
 _WHEN_OR_AGE: Final[Json] = {**_TEXT, "pattern": "^(0|[1-9][0-9]{0,17}|[0-9]{4}-.+|([0-9.]+[wdhms])+)$"}

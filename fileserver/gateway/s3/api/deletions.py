@@ -17,10 +17,12 @@ from fileserver.client.errors import (
     BadRequestError,
     ClientError,
     DeniedError,
+    LockHeldError,
     NoSuchFileError,
     NotAppliedError,
     VersionError,
 )
+from fileserver.client.locks.refusals import refuse_held_lock
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import protection_formats, xml
@@ -109,8 +111,10 @@ class _Deletion:
             return Check(name, 0)
         try:
             self.check(file)
-        except S3Error as error:
-            self.error = error
+            if self.is_conditional:
+                refuse_held_lock(name, file)
+        except (S3Error, LockHeldError) as error:
+            self.error = translated(error)
             return Check(name, file.version)
         return Delete(name, file.version if self.is_conditional else ANY_VERSION)
 
@@ -306,16 +310,16 @@ def _parse(call: S3Call, element: Element) -> _Deletion:
     return deletion
 
 
-def _is_forbidden(error: BadRequestError) -> bool:
-    """Return whether the user lacks a permission, or a quota has no room for the delete marker of a missing key."""
-    return isinstance(error, DeniedError) or error.reason is Reason.OVER_QUOTA_KEPT
+def _is_forbidden(error: ClientError) -> bool:
+    """Return whether a permission is missing, a key is a held lock, or a quota has no room for a delete marker."""
+    return isinstance(error, DeniedError | LockHeldError) or error.reason is Reason.OVER_QUOTA_KEPT
 
 
 async def _delete_allowed(call: S3Call, deletions: Sequence[_Deletion]) -> None:
-    """Delete the objects together, or one by one if permissions or a quota may refuse only some of them."""
+    """Delete the objects together, or one by one if permissions, locks or a quota may refuse only some of them."""
     try:
         await _delete_together(call, deletions)
-    except BadRequestError as error:
+    except ClientError as error:
         if not _is_forbidden(error):
             raise
         await _delete_separately(call, deletions)

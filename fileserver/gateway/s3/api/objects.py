@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.client.locks.refusals import refuse_held_lock
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, protection_formats, tags, xml
@@ -144,6 +145,7 @@ def _require_right_to_copy_tags(call: S3Call) -> None:
 
 def metadata_edit(name: Name, file: File, attributes: Attributes, *, keeps_attributes: bool) -> tuple[Command, ...]:
     """Return the commands that copy a file onto itself, keeping the deadline it has at the commit. Raises S3Error."""
+    refuse_held_lock(name, file)
     if is_lock(file):
         why = "The object is a held lock, which its holder would lose if it were copied onto itself. Skip this object."
         raise S3Error("InvalidRequest", why)
