@@ -3,7 +3,7 @@
 1. Status 0 means that all of it was done. Any other status has changed only what the manual allows.
 2. Every way in shows the same files.
 3. Every backup restores its instant, and a standby that reports a version has it.
-4. A held lock survives every command that wasn't told to remove it, and a released one never comes back.
+4. A held lock survives every command that doesn't name its version, and a released one never comes back.
 5. Nobody gains access, unless an admin was told.
 6. No change reaches a cluster that the user didn't name.
 7. If ``health`` exits with 0, the cluster can lose a server, or says that it can't.
@@ -123,6 +123,8 @@ class Intent:
     goes_on: bool = False
     """Whether any failure may leave a part done. Otherwise only status 5 may."""
     may_exceed_quota: bool = False
+    names_version: bool = False
+    """Whether it is a touch, a delete or a cas that names the file's version, and so may change a held lock."""
     needs_folder: bool = True
     """Whether the command may need permissions beyond the files that it changes."""
 
@@ -265,6 +267,8 @@ class Model:
                 why = f"{user} may not write {name}"
             elif file and len(file.content) > MAX_FILE_BYTES:
                 why = f"{name} would be too large"
+            elif self.tree.has_lock(name) and not intent.names_version:
+                why = f"{name} is a held lock"
             else:
                 continue
             del allowed[name]

@@ -174,6 +174,8 @@ BROAD_BUGS = {
         "model/locks/lock_marks.py", "without_mark", "return attributes"),
     "tags-leave-a-lock-unkept": BroadBug("former-locks", "former_locks",
         "store/commands/changes.py", "_ends_lock", "return False"),
+    "held-locks-are-unguarded": BroadBug("held-lock", "files",
+        "store/commands/lock_guard.py", "is_guarded", "return False"),
     "no-file-is-a-lock": BroadBug("held-lock", "folders",
         "model/locks/lock_marks.py", "is_lock", "return False"),
     "reverts-ignore-the-locks-of-mounts": BroadBug("open-database", "past,routes",

@@ -56,7 +56,7 @@ def depose(first: Client, second: Client, path: str) -> None:
     """Check that a leader whose file is gone can neither commit, nor remove its successor's file."""
     with ExitStack() as successor:
         with suppress(LockLostError), first.election(path, "first", lease_seconds=DAY_SECONDS) as term:
-            second.delete(path)
+            second.delete(path, second.stat(path).version)
             successor.enter_context(second.election(path, "second", lease_seconds=DAY_SECONDS, wait_seconds=0))
             require(not _commits_under(term, first, path), "a deposed leader has committed a transaction")
         require(_content(second, path) == b"second", "a deposed leader has removed its successor")

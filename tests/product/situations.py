@@ -152,7 +152,15 @@ _READS = {"read", "read_middle", "list_files", "list_with_fs", "describe", "read
 _CREATIONS = {"write", "write_expiring", "append", "create", "upload", "increment", "rename", "duplicate"}
 _CHANGES = _CREATIONS | _steps_of("files", "counters", "conditions") - _READS
 _NEED_NO_FILE = {"queue_for_lock"}
-_NEED_THE_FILE = {"encrypt_in_place", "let_expire", "open_in_mount", "replace_version", "tag", "touch_version"}
+_NEED_THE_FILE = {
+    "delete_by_version",
+    "encrypt_in_place",
+    "let_expire",
+    "open_in_mount",
+    "replace_version",
+    "tag",
+    "touch_version",
+}
 _NEED_THE_ADMIN = {"insert_row", "open_in_mount", "queue_for_lock", "revert_through_http"}
 _NEED_A_BUCKET_ADMIN = {"configure_as_page", "delete_version", "expire_by_lifecycle", "publish"}
 _BULK = _steps_of("folders", "past", "backups", "copies") | {"delete_all", "rename_all", "revert_all"}

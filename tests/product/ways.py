@@ -107,6 +107,17 @@ class Blocking(Way):
         """Write a file with a lock's mark but no TTL. ``expiry`` says whether to ``keep`` or ``drop`` its deadline."""
         self.call("write", path, content, keep_expiry=expiry == "keep", attributes=_MARK)
 
+    def create_announcement_file(self, path, content):
+        attributes = {**_MARK, "quintet-announcer": "1"}
+        self.call("cas", path, 0, content, expires_in_seconds=DAY_SECONDS, attributes=attributes)
+
+    def delete_current(self, path):
+        """Delete a file by its version, which works even for a held lock."""
+        self.call("delete", path, self.client.stat(path).version)
+
+    def touch_current(self, path, seconds):
+        self.touch_version(path, seconds, self.client.stat(path).version)
+
     def add_mark(self, path):
         self.call("set_attributes", path, _MARK)
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from fileserver.client import Client, ClientError
+from fileserver.client import Client, ClientError, LockHeldError
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, DeployedCluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
@@ -157,7 +157,7 @@ class World(ExitStack):
             if cluster.model.protection.is_used:
                 self.unlock(cluster)
             admin = self.admin(cluster)
-            admin.delete_all(self.top)
+            _delete_with_locks(admin, self.top)
             for rule in admin.rules(self.top):
                 if rule.state != "ended":
                     admin.stop_keeping(rule.prefix)
@@ -473,6 +473,17 @@ class World(ExitStack):
             self.excuses += 1
         self._remember(self.here, now)
 
+    def free_name(self, name: str) -> None:
+        """Delete a file if it exists, even if it is a held lock."""
+        if name in self.model.tree.files:
+            result = self.via("client", "delete_current", self.top + name)
+            self.expect(result, Intent({name: None}, names_version=True))
+
+    def break_lock(self, name: str) -> None:
+        """Free a name of a held lock, for a step that has to change that file."""
+        if self.model.tree.has_lock(name):
+            self.free_name(name)
+
     def adopt(self, cluster: DeployedCluster) -> Tree:
         """Take a cluster's files as they are. The caller checks them."""
         self._remember(cluster, self.observe(cluster))
@@ -509,6 +520,17 @@ class World(ExitStack):
             if old and old.has_lock_mark and old.content == file.content and old.is_lock != file.is_lock:
                 model.converted_locks.add(file.content)
         model.tree = now.tree
+
+
+def _delete_with_locks(admin: Client, folder: str) -> None:
+    """Delete a folder. Its held locks have to be named with their versions."""
+    try:
+        admin.delete_all(folder)
+    except LockHeldError:
+        for file in admin.list(folder):
+            if file.expires_in_seconds:
+                admin.delete(file.name, file.version, missing_ok=True)
+        admin.delete_all(folder)
 
 
 def _summary(file: Any) -> tuple:

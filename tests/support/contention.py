@@ -13,13 +13,13 @@ def run_behind_holder(client, lock, command, **options):
     def versions():
         return {file.path: file.version for file in client.list() if not file.path.startswith(queue)}
 
-    client.cas(lock, 0, "somebody else", expires_in_seconds=600, attributes={"quintet-lock": "1"})
+    version = client.cas(lock, 0, "somebody else", expires_in_seconds=600, attributes={"quintet-lock": "1"})
     before = versions()
     with Process(command, stdout=subprocess.PIPE, text=True, **options) as process:
         try:
             awaited(lambda: client.list(queue), process)
             assert versions() == before
-            client.delete(lock)
+            client.delete(lock, version)
             output, _ = process.communicate(timeout=60)
         finally:
             process.kill()

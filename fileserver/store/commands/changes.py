@@ -16,7 +16,7 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from heapq import merge
 from itertools import islice
@@ -35,7 +35,7 @@ from fileserver.model.attributes.metadata_table import (
     attributes_after,
     origin_after,
 )
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX, CopyStep
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX, Command, CopyStep
 from fileserver.model.content.blobs import LONGEST_HOLE
 from fileserver.model.content.contents import (
     PIECE_BYTES,
@@ -64,6 +64,7 @@ from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, Uploa
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.effects import APPEND, DELETE, WRITE, Effect, SharedFile
 from fileserver.store.commands.kept_changes import KeptChanges
+from fileserver.store.commands.lock_guard import LockGuard, is_guarded
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
 from fileserver.store.content.medium import is_equal, number_bytes, sealable_bytes, sealed
 from fileserver.store.meter import Work
@@ -108,6 +109,8 @@ class Changes:
     """The uncommitted changes of one proposal. The methods raise `Refused`."""
 
     _kept_changes: ClassVar[type[KeptChanges]] = KeptChanges
+    command: Command
+    """The one that is being executed."""
 
     def __init__(
         self,
@@ -119,6 +122,7 @@ class Changes:
         is_staging_lost: bool,
         keeps_access: bool = False,
         credential: int = 0,
+        commands: Sequence[Command] = (),
     ) -> None:
         self.session = session
         self.rights = rights
@@ -134,6 +138,8 @@ class Changes:
         self.effects: list[Effect] = []
         self.upload_change: UploadChange | None = None
         self._state = state
+        self._commands = commands
+        self._lock_guard: LockGuard | None = None  # Few proposals need one.
         self._is_staging_lost = is_staging_lost
         self._keeps_access = keeps_access
         self._version = state.version
@@ -547,6 +553,9 @@ class Changes:
         *,
         is_link: bool = False,
     ) -> Effect:
+        if old is not None and old.deadline_us and is_guarded(self._state, name, old):
+            self._lock_guard = self._lock_guard or LockGuard(self._commands)
+            self._lock_guard.check(self.command, name, old, new)
         meter = self._state.meter
         if len(self.effects) > 1:  # A rename has two effects.
             meter.check_budget()

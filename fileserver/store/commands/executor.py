@@ -163,6 +163,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
         is_staging_lost=is_staging_lost,
         keeps_access=proposal.keeps_access,
         credential=author.credential,
+        commands=commands,
     )
     result: Result
     try:
@@ -197,6 +198,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
 
 
 def _handle(command: Command, changes: Changes) -> int | File | Work[int]:
+    changes.command = command
     if type(changes) is ReleasedChanges and isinstance(command, released_handlers.COMMANDS):
         return released_handlers.handle(command, changes)
     return handle(command, changes)

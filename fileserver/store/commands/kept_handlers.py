@@ -32,6 +32,7 @@ from fileserver.store.commands.admin_handlers import imported_metadata
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.effects import DELETE, WRITE, Effect, SharedFile
+from fileserver.store.commands.lock_guard import refuse_if_guarded
 from fileserver.store.content.layout import Layout
 from fileserver.store.content.reverse_deltas import needed_bytes
 from fileserver.store.formats import dumped_rows
@@ -197,6 +198,9 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
 def delete_version(command: commands.DeleteVersion, changes: Changes, uncover: Uncover) -> None:
     """Remove a version by its id, and have its content erased together with that of others."""
     state = changes.state_as(Role.ADMIN, command.name)
+    file = state.table.get(command.name)
+    if file is not None and file.version == command.id:
+        refuse_if_guarded(state, command.name, file)  # Tools that empty a bucket name every id that they have listed.
     changes.is_routine = True
     if state.kept.rules.protected:
         _clear_for_deletion(command, state, changes)

@@ -11,6 +11,7 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import FLAGS_MAX, Attributes, File, Name, flags_of, with_flags
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import new_deadline_us, require_room, require_version
+from fileserver.store.commands.lock_guard import is_guarded
 from fileserver.store.content.medium import NUMBER
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
@@ -69,16 +70,16 @@ def fetch(command: Fetch, changes: Changes) -> File:
 
 
 def flush(command: Flush, changes: Changes) -> Work[int]:
-    """Delete the next files of a flush."""
-    current = changes.state_as(Role.OPERATOR).version
-    last = command.last_version or current
+    """Delete the next files of a flush, except for held locks."""
+    state = changes.state_as(Role.OPERATOR)
+    last = command.last_version or state.version
     names: list[Name] = []
     files = changes.scan(b"")
     while len(names) <= FLUSHED_AT_ONCE:
         some = [*islice(files, FLUSHED_AT_ONCE)]
         if not some:
             break
-        names += [name for name, file in some if file.version <= last]
+        names += [name for name, file in some if file.version <= last and not is_guarded(state, name, file)]
         yield  # Any number of newer files may come first.
     yield from changes.meter.for_each(names[:FLUSHED_AT_ONCE], changes.delete)
     return last if len(names) > FLUSHED_AT_ONCE else 0

@@ -20,6 +20,7 @@ from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.locks.lock_marks import as_data, is_lock
 from fileserver.store.commands.changes import Changes, Role
+from fileserver.store.commands.lock_guard import refuse_if_guarded
 from fileserver.store.commands.lock_handlers import refuse_if_mount_locks
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
@@ -98,8 +99,10 @@ def uncover(previous: Row, current: File | None, removed: Row | None, changes: C
 
 def _refuse_locks(name: Name, chosen: File, changes: Changes) -> None:
     current = changes.open(name)
+    state = changes.state_as(Role.USER)
+    refuse_if_guarded(state, name, current)
     replaces_lock = current is not None and is_lock(current)
-    if replaces_lock or _was_lock(name, chosen, changes.state_as(Role.USER)):
+    if replaces_lock or _was_lock(name, chosen, state):
         raise Refused(Invalid(Reason.REVERT_OF_LOCK))
 
 

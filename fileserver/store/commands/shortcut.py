@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import repeat
+from operator import itemgetter
 from typing import Final
 
 from fileserver.model.access.users import NOT_SIGNED_IN, Author
 from fileserver.model.attributes.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
 from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
-from fileserver.model.locks.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.versions import LOCK_FIELD_SINCE
+from fileserver.model.versions import HELD_LOCKS_GUARDED_SINCE, LOCK_FIELD_SINCE
 from fileserver.store.commands.receipts import keep_all_receipts
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Work
@@ -24,6 +25,7 @@ from fileserver.store.tables.kept.file_change import FileChange
 
 _UNPACKED_AT_ONCE: Final = 200
 """This many scattered files take about 20 ms, and their pages stay open between the steps of a run."""
+_deadline_of: Final = itemgetter(File._fields.index("deadline_us"))
 
 
 def write_all(state: State, writes: Writes) -> Work[range | None]:  # noqa: C901 - a hot path, so no calls
@@ -38,6 +40,8 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:  # noqa: C901
         # The steps below can't pause, and each would decompress a page for every packed file.
         yield from state.meter.for_each(state.table.files.maybe_packed(names), state.table.unpack)
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
+        return None
+    if state.table.may_expire and not writes.if_versions and _may_replace_held_lock(state, names):
         return None
     if writes.keeps_access and _may_keep_access(state, writes):
         return None
@@ -120,6 +124,14 @@ def _may_keep_access(state: State, writes: Writes) -> bool:
         unset = unset.difference(dict(writes.attributes[0]))
     files = map(as_file, state.table.files.get_all(writes.names, NO_FILE))
     return not unset.isdisjoint([key for file in files for key, _ in file.attributes])
+
+
+def _may_replace_held_lock(state: State, names: Sequence[Name]) -> bool:
+    """Return whether one of these files is a lock that might be guarded. No lock is packed."""
+    if state.cluster_version < HELD_LOCKS_GUARDED_SINCE:
+        return False
+    expiring = filter(_deadline_of, state.table.files.unpacked.get_all(names, NO_FILE))
+    return any(map(is_lock, map(as_file, expiring)))
 
 
 def _are_plain_puts(state: State, writes: Writes) -> bool:

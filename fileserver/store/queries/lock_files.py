@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.model.files import NO_FILE, File, Name, as_file
-from fileserver.model.locks.lock_marks import QUEUE_INFIX, QUEUE_TOKEN_BYTES, is_announcement, is_lock
+from fileserver.model.locks.lock_marks import QUEUE_INFIX, is_held_lock, is_waiter
 from fileserver.store.tables.files.file_table import FileTable
 
 SEARCHED_FILES_MAX: Final = 10_000
@@ -22,20 +22,16 @@ def held_locks(table: FileTable, clock_us: int) -> Iterator[tuple[Name, File]]:
     names = [name for _, _, name in islice(unexpired, SEARCHED_FILES_MAX)]
     for name, stored in zip(names, table.files.unpacked.get_all(names, NO_FILE), strict=True):  # No lock is packed.
         file = as_file(stored)
-        if is_lock(file) and not _is_waiter(name) and not is_announcement(file):
+        if is_held_lock(name, file):
             yield name, file
 
 
 def has_waiters(table: FileTable, lock: Name) -> bool:
     """Return whether any client is queued for a lock."""
     names = islice(table.names_with(lock + QUEUE_INFIX), _SEARCHED_WAITERS_MAX)
-    return any(map(_is_waiter, names))
+    return any(map(is_waiter, names))
 
 
 def holder_of(file: File) -> bytes:
     """Return the holder's description of itself: by default, its process id and host name."""
     return file.content[:_HOLDER_BYTES_MAX] if isinstance(file.content, bytes) else b""
-
-
-def _is_waiter(name: Name) -> bool:
-    return name[: -2 * QUEUE_TOKEN_BYTES].endswith(QUEUE_INFIX)

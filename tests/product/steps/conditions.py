@@ -1,5 +1,7 @@
 """Requests that depend on a file's version or existence, and transactions that must fail as a whole."""
 
+import attrs
+
 from tests.product.model import NAMES, File, Intent
 from tests.product.steps import step
 from tests.product.steps.files import EMPTY, check_way
@@ -30,7 +32,8 @@ def replace_version(world, way, name):
     result = world.via(way, "replace", world.top + name, "wrong", data=data)
     world.expect(result, Intent(obstacle="the version is wrong"))
     result = world.via(way, "replace", world.top + name, "current", data=data)
-    world.expect(result, _written(world, way, name, data))
+    names_version = way != "s3"  # An ETag describes the content.
+    world.expect(result, attrs.evolve(_written(world, way, name, data), names_version=names_version))
 
 
 @step(way=("client", "http"), name=NAMES, target=NAMES)

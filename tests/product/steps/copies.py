@@ -89,7 +89,7 @@ def copy_once(world, folder):
     if folder and not any(name.startswith(folder) for name in world.model.tree.names()):
         obstacle = "the source doesn't exist"
     with world.using(world.there):
-        world.expect(result, Intent(changes, obstacle, may_fail=may_fail, optional=optional, goes_on=True))
+        world.expect(result, Intent(changes, obstacle, may_fail, optional, goes_on=True, names_version=True))
 
 
 def _stale_journals(originals, copies):
@@ -129,7 +129,8 @@ def copy_and_delete(world, folder, is_dry_run, *, must_ask=False):
             check_outcome(world.model.tree, world.adopt(world.here), 0, Intent({}))
         else:
             optional = [name for name, file in files.items() if file.is_lock]
-            world.expect(result, Intent(dict.fromkeys(extra) | files, optional=optional, goes_on=True))
+            changes = dict.fromkeys(extra) | files
+            world.expect(result, Intent(changes, optional=optional, goes_on=True, names_version=True))
     if not result.status:
         has_differences = is_dry_run and any(not line.startswith(b"keep ") for line in result.output.splitlines())
         check = world.fs(*_copy(world, folder), "--check")
@@ -368,7 +369,7 @@ def change_standby_harmlessly(world, how, copy_is):
         _ask(world, world.there, "touch", path, 0)
     else:
         _ask(world, world.there, "create_lock_file" if how == "lock" else "write", temporary, data=data)
-        _ask(world, world.there, "delete", temporary)
+        _ask(world, world.there, "delete_current" if how == "lock" else "delete", temporary)
     _write_to_source(world, f"{path}.next")
     _resume(world, copy_is)
     check_standby(world)
@@ -469,15 +470,18 @@ def block_standby_with_locks(world, how):
         world.expect(world.via("client", "delete", first), Intent({first.removeprefix(world.top): None}))
     else:
         with world.using(world.there):
-            world.via("client", "touch", first, 1) if how == "expiry" else world.via("client", "delete", first)
+            if how == "expiry":
+                world.via("client", "touch_current", first, 1)
+            else:
+                world.via("client", "delete_current", first)
         content = world.admin(world.here).read(as_path(first)).content
         eventually(lambda: _content_in(target, first) == content, "a file doesn't arrive once its lock has gone")
     _check_blocked(world, versions[1], second)
     with world.using(world.there):
         if how == "deletion in the source":
             require(target.stat(first).version == locks[first], "the copy has deleted a held lock")
-            world.via("client", "delete", first)
-        world.via("client", "delete", second)
+            world.via("client", "delete_current", first)
+        world.via("client", "delete_current", second)
     _await_recovery(world)
 
 

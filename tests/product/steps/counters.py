@@ -49,7 +49,9 @@ def count_through_memcached(world, name, command):
     if old and not re.fullmatch(rb"\d{1,9}", old.content):
         data = Data(b"41", "printf 41")
         with world.using(world.here):
+            world.break_lock(name)
             world.expect(world.via("client", "write", world.top + name, data=data), Intent({name: File(data.content)}))
+        assume(name in world.model.tree.files)
         old = world.model.tree.files[name]
         assume(old.content == data.content)
     by = 1 if command == "incr" else -50
@@ -75,7 +77,7 @@ def write_keeping_expiry(world, way, name, size):
     else:
         result = world.via(way, "write_keeping_expiry", path, data=data)
     new = File(data.content, old.expires, is_private=old.is_private and way == "http")
-    world.expect(result, Intent({name: new}, needs_folder=False))
+    world.expect(result, Intent({name: new}, needs_folder=False, names_version=way == "fs cas"))
 
 
 @step(weight=2, way=("client", "async"), name=NAMES, seconds=(DAY_SECONDS, 0))
@@ -97,7 +99,7 @@ def touch_version(world, way, name, seconds, is_current):
     result = world.via(way, "touch_version", world.top + name, seconds, version)
     if is_current:
         new = world.touched(old, seconds)
-        world.expect(result, Intent({name: new}, needs_folder=False))
+        world.expect(result, Intent({name: new}, needs_folder=False, names_version=True))
     else:
         world.expect(result, Intent(obstacle="the version is wrong"))
 
@@ -105,6 +107,7 @@ def touch_version(world, way, name, seconds, is_current):
 @step(weight=0.5, name=NAMES, seconds=(DAY_SECONDS, 0))
 def count_across_restore(world, name, seconds):
     """A restored counter continues from its saved number, and still expires."""
+    world.break_lock(name)
     if name in world.model.tree.files:
         set_counter(world, name, 41)
     increment(world, "client", name, 1, seconds)

@@ -126,9 +126,16 @@ def delete(world, way, name):
     _change(world, way, "delete", name, new=lambda _: None, needs_file=way != "s3", may_fail=may_fail)
 
 
+@step(weight=0.5, name=NAMES)
+def delete_by_version(world, name):
+    assume(name in world.model.tree.files)
+    world.free_name(name)
+
+
 @step("touch", way=("fs", *ways_to("touch")), name=NAMES, seconds=(DAY_SECONDS, 0))
 def touch(world, way, name, seconds):
-    _change(world, way, "touch", name, seconds, new=lambda old: world.touched(old, seconds))
+    obstacle = f"{name} is a held lock" * world.model.tree.has_lock(name)  # The model can't see a renewal.
+    _change(world, way, "touch", name, seconds, new=lambda old: world.touched(old, seconds), obstacle=obstacle)
     if seconds and not world.last.status:
         _check_lives_for_a_day(world, name)
 
@@ -142,10 +149,13 @@ def make_private(world, way, name):
 def let_expire(world, name):
     assume(name in world.model.tree.files and not world.unchecked)  # A copy would expire a little later.
     with world.using(world.here):
-        result = world.fs("touch", world.top + name, 1)
+        if world.model.tree.has_lock(name):
+            result = world.via("client", "touch_current", world.top + name, 1)
+        else:
+            result = world.fs("touch", world.top + name, 1)
         world.note("sleep", 2)
         eventually(lambda: not world.admin(world.here).exists(as_path(world.top + name)), f"{name} doesn't expire")
-        world.expect(result, Intent({name: None}))
+        world.expect(result, Intent({name: None}, names_version=True))
         world.model.expiries.add((world.model.instants[-1].version, name))
 
 
@@ -158,7 +168,9 @@ def cas(world, name, is_current):
             world.admin(world.here).stat(as_path(path)).version, f"$(version {world.here.name} '{as_argument(path)}')"
         )
     obstacle = "the version is wrong" * (exists and not is_current)
-    world.expect(world.fs("cas", path, version, data=data), Intent({name: File(data.content)}, obstacle))
+    world.expect(
+        world.fs("cas", path, version, data=data), Intent({name: File(data.content)}, obstacle, names_version=True)
+    )
 
 
 def _transfer(world, way, method, name, target):

@@ -23,11 +23,11 @@ def _do(world, method, *words, data=None, way="client"):
     require(not world.via(way, method, *words, data=data).status, f"{method} has failed")
 
 
-def _create(world, origin, path):
+def _create(world, origin, path, how):
     if world.admin(world.here).exists(as_path(path)):
-        _do(world, "delete", path)
-    if origin == "a lock":
-        _do(world, "create_lock_file", path, data=world.data(9))
+        _do(world, "delete_current", path)
+    if origin == "a lock":  # A held lock can only be copied. An announcement is a lock that allows all changes.
+        _do(world, "create_lock_file" if how == "copy" else "create_announcement_file", path, data=world.data(9))
     else:
         _do(world, "write_marked", path, "drop", data=world.data(9))
     if origin == "marked data that got a TTL":
@@ -67,7 +67,7 @@ def _derive(world, how):
     """Change a file of each origin. Return the name of each result, and its history."""
     results = {}
     for origin, source, target in zip(_ORIGINS, _SOURCES, _TARGETS, strict=True):
-        _create(world, origin, world.top + source)
+        _create(world, origin, world.top + source, how)
         name = _change(world, how, source, target)
         _do(world, "touch", world.top + name, DAY_SECONDS)  # With a TTL, an inherited mark would make a lock.
         results[name] = f"{origin}, changed by {how}"
@@ -97,6 +97,8 @@ def derive_data_from_locks(world, how, rule):
     assume(world.user == "admin" and not world.unchecked)
     rules = world.admin(world.here).rules(world.top)
     assume(not model.may_refuse_content and all(each.state == "ended" for each in rules))
+    for name in _TARGETS:
+        world.break_lock(name)
     earlier = _derive(world, how)
     world.manage("keep", world.top, *rule, "--yes")
     _check_kept(world, earlier, "before the rule")

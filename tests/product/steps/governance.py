@@ -159,6 +159,7 @@ def remove_delete_marker(world, name, how, way):
     assume(model.protection.is_used and world.user == "admin" and not world.unchecked and not model.may_refuse_content)
     is_ruled = name.startswith(tuple(model.protection.folders))
     assume("" in model.protection.folders or model.protection.has_object_lock)  # Only then has the bucket versioning.
+    world.break_lock(name)
     write(world, "client", name, 9)
     hidden = model.tree.files[name]
     if not is_ruled and not model.protection.default_since:

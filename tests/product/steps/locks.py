@@ -53,8 +53,7 @@ def take_lock(world, name, makes_room):
 def create_lock_file(world, way, name):
     """Create the file that a holder would, in a twentieth of the time that it takes to start and stop one."""
     path = world.top + name
-    if name in world.model.tree.files:
-        world.expect(world.via("client", "delete", path), Intent({name: None}))
+    world.free_name(name)
     assume(name not in world.model.tree.files)
     data = world.data(9)
     result = world.via(way, "create_lock_file", path, data=data)
@@ -90,7 +89,8 @@ def end_lock_holder(world, how):
     releases = how != "KILL" and version == _version(world, cluster, name)
     world.end_program(process, output, how)
     with world.using(cluster):  # Anna may have lost her permission or her token meanwhile.
-        world.expect(Result(0), Intent({name: None} if releases else {}, optional=[name] * (login.user != "admin")))
+        optional = [name] * (login.user != "admin")
+        world.expect(Result(0), Intent({name: None} if releases else {}, optional=optional, names_version=True))
 
 
 def _open_files(world) -> list[OpenFile]:
@@ -178,8 +178,7 @@ def hold_election(world, name):
     assume(login.servers[0] in servers and not cluster.left_behind and not world.model.may_refuse_content)
     path, value = world.top + name, f"candidate {world.number()}"
     with world.using(cluster):
-        if name in world.model.tree.files:
-            world.expect(world.via("client", "delete", path), Intent({name: None}))
+        world.free_name(name)
     with world.admin(cluster).election(as_path(path), value, lease_seconds=DAY_SECONDS):
         thread, leaders = watch if watch and watch[0].is_alive() else _watch_leader(world, path)
         world.notes[key] = name, servers, thread, leaders
@@ -197,8 +196,7 @@ def hold_election(world, name):
 def follow_recipe(world, how, name):
     assume(not world.model.may_refuse_content and not world.unchecked)  # A standby might keep a passing file.
     with world.using(world.here):
-        if name in world.model.tree.files:
-            world.expect(world.via("client", "delete", world.top + name), Intent({name: None}))
+        world.free_name(name)
         world.model.passing_names.add(name)
         if how in RECIPES:
             result = world.via("client", "follow_recipe", world.top + name, how)

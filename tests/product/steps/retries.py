@@ -122,7 +122,7 @@ def _transaction(key, steps):
 
 def _delete(world, *names):
     for name in world.model.tree.files.keys() & names:
-        world.expect(world.via("client", "delete", world.top + name), Intent({name: None}))
+        world.free_name(name)
 
 
 def _outcome(answer):

@@ -74,7 +74,7 @@ def delete_objects(world, name, target):
     result = ask(world, "delete_objects", Delete={"Objects": [{"Key": name}, {"Key": target}]})
     refused = () if result.status else {each["Key"] for each in json.loads(result.output).get("Errors", ())}
     may_refuse = world.model.may_refuse_content or world.user != "admin"
-    require(may_refuse or not refused, f"{refused} weren't deleted")
+    require(may_refuse or all(map(world.model.tree.has_lock, refused)), f"{refused} weren't deleted")
     world.expect(result, Intent(dict.fromkeys({name, target}.difference(refused))))
 
 
@@ -129,6 +129,9 @@ def delete_version(world, name, place):
     assume(place < len(versions))
     version_id, _ = versions.pop(place)
     target = {"Key": name, "VersionId": id_at(world, name, place, version_id)}
+    if place == 0 and model.tree.has_lock(name):
+        world.expect(ask(world, "delete_object", **target), Intent(obstacle=f"{name} is a held lock"))
+        return
     if not model.protection.is_used:
         _configure(world, "delete_object", **target)
     elif ask(world, "delete_object", **target).status:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import select
 import signal
 import socket
@@ -64,7 +65,9 @@ def test_only_one_command_runs_and_it_ends_with_its_lock(fs: Run, alone: Address
         second = fs("lock", "job", "--wait", "0", "--", "true")
         assert second.returncode == 3
         assert one_line(second).startswith(f"job is locked by process {process.pid} on ")
-        fs("delete", "job")
+        refused = fs("delete", "job")
+        assert refused.returncode == 3
+        fs("delete", "job", re.search(r"holder of version (\d+)", one_line(refused))[1])
         output, error = process.communicate(timeout=60)
     assert (process.returncode, output) == (5, b"ended\n")
     assert error == b"the lock job was lost: there is no such file: job\n"

@@ -38,7 +38,7 @@ def client(servers, make_client):
         client.write("in/a", "order")
         yield client
         for file in client.list():
-            client.delete(file.name)
+            client.delete(file.name, file.version)
 
 
 @pytest.mark.parametrize("method", ["rename", "copy"])

@@ -114,7 +114,7 @@ def test_a_fenced_upload_needs_its_lock_and_little_memory(server, large):
             tracemalloc.stop()
         assert peak_bytes < 8 << 20
         assert client.delete_all("fenced/") == 4
-        client.delete("lock")
+        client.delete("lock", held.version)
         with pytest.raises(LockLostError):
             commit(held)
     with client:

@@ -36,6 +36,7 @@ from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import flags_of, with_flags
 from fileserver.model.queries import ReadRange
 from tests.support.client_kinds import KINDS, clients_of
+from tests.support.clients.locks import break_lock
 from tests.support.standalone import standalone_server
 
 LARGE = 300_000
@@ -476,7 +477,7 @@ def test_an_empty_journal_and_an_index_may_be_excluded(anna):
 def test_a_lock_does_not_hide_who_has_replaced_a_file(anna, script, top):
     anna.write(top + "a", "good")
     since = script.write(top + "a", "", expires_in_seconds=60, attributes={"quintet-lock": "1"})
-    script.write(top + "a", "bad")
+    script.cas(top + "a", since, "bad")
     assert anna.undo(top, since, by="script") == 1
     assert contents(anna, top) == {"a": b"good"}
 
@@ -706,7 +707,7 @@ def test_nothing_changes_once_the_lock_is_lost(server, script, kind, method):
             client.write(top + "a", "bad")
             assert getattr(client, method)(*arguments, lock=held)
             assert script.read(top + "a").content == b"good"
-            script.delete(top[:-1] + ".lock")
+            break_lock(script, top[:-1] + ".lock")
             script.write(top + "a", "of the next holder")
             getattr(client, method)(*arguments, lock=held)
     assert script.read(top + "a").content == b"of the next holder"

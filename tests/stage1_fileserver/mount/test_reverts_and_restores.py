@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
 import socket
 import sqlite3
@@ -141,3 +143,24 @@ def test_a_held_lock_stays_although_its_name_was_a_file(client, folder, exclude)
         held = client.read(f"{folder}job").content
         assert client.revert_all(folder, then, exclude=exclude) == 1
         assert client.read(f"{folder}job").content == held
+
+
+def test_a_held_lock_is_busy(a, client, folder):
+    client.write(f"{folder}jobs/data", b"")
+    with client.lock(f"{folder}jobs/lock") as held:
+        lock = a / "jobs/lock"
+        changes = [
+            lambda: os.open(lock, os.O_WRONLY | os.O_TRUNC),  # Shells ignore the error of a close.
+            lambda: os.open(lock, os.O_WRONLY | os.O_APPEND),
+            lambda: os.truncate(lock, 0),
+            lambda: lock.chmod(0o600),
+            lock.unlink,
+            lambda: lock.rename(a / "moved"),
+            lambda: (a / "jobs/data").rename(lock),
+            lambda: (a / "jobs").rename(a / "moved"),
+        ]
+        for change in changes:
+            with pytest.raises(OSError, match=os.strerror(errno.EBUSY)):
+                change()
+        assert lock.read_bytes().startswith(b"process ")
+        assert client.stat(f"{folder}jobs/lock").version == held.version

@@ -19,6 +19,7 @@ from fileserver.model.commands import (
     SetTags,
     SetUser,
     Touch,
+    TouchVersion,
     TrackChanges,
     Write,
 )
@@ -87,7 +88,8 @@ def test_a_foreign_change_blocks_the_copy_until_it_is_accepted(store, command):
 
 
 def test_locks_other_prefixes_and_requests_without_effect_do_not_count(store):
-    do(store, Write(b"d/lock", b"", 10, (LOCK_MARK,)), Touch(b"d/lock", 20), Delete(b"d/lock"))
+    version = do(store, Write(b"d/lock", b"", 10, (LOCK_MARK,)))
+    assert do(store, TouchVersion(b"d/lock", 20, version), Delete(b"d/lock", version)) == 0
     do(store, Write(b"d", b""), Touch(b"d/a", 0), Delete(b"d/a", 99))
     assert copy(store)
 

@@ -34,7 +34,7 @@ from fileserver.model.errors import Invalid, Reason, WrongVersion
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock, was_lock
 from fileserver.model.s3.puts import put_of
-from fileserver.model.versions import LOCK_FIELD_SINCE
+from fileserver.model.versions import HELD_LOCKS_GUARDED_SINCE, LOCK_FIELD_SINCE
 from fileserver.protocol.details import encode_entry
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
@@ -73,7 +73,7 @@ INTO_DATA = {
     "rename-all": (OTHER, propose(RenameAll(NAME, OTHER))),
 }
 RENEWALS = {
-    "touch": propose(Touch(NAME, 10)),
+    "touch": propose(TouchVersion(NAME, 10, 1)),
     "memcached-flags": propose(Fetch(NAME, KEEP_EXPTIME, add_flags=1 << 33)),
     "no-tags": propose(SetTags(NAME, ANY_VERSION, b"")),
 }
@@ -83,6 +83,11 @@ def shows_mark(store, name=NAME):
     entry = json.loads(encode_entry(name, store.lookup(name), 0))
     assert "is_lock" not in entry
     return LOCK_MARK in entry["attributes"].items()
+
+
+def unguarded_store():
+    """Return a store that still lets any command change a held lock."""
+    return new_store(cluster_version=HELD_LOCKS_GUARDED_SINCE - 1)
 
 
 def upgraded_after(*changes):
@@ -97,7 +102,7 @@ def upgraded_after(*changes):
 )
 def test_a_write_with_the_mark_and_a_ttl_creates_a_lock_that_renewals_preserve(request_):
     store = new_store()
-    run(store, write(b"d/"), request_, propose(Touch(NAME, 20)))
+    run(store, write(b"d/"), request_, propose(TouchVersion(NAME, 20, 2)))
     for each in (store, restored(store.snapshot())):
         assert is_lock(each.lookup(NAME))
         assert each.lookup(NAME).attributes == ()
@@ -117,7 +122,7 @@ def test_a_small_put_does_not_store_the_mark():
 def test_every_other_change_yields_data_that_is_kept(how, rule_first, is_old):
     name, change = INTO_DATA[how]
     first = [KEEP, LOCK] if rule_first else [LOCK]
-    store = upgraded_after(*first) if is_old else new_store()
+    store = upgraded_after(*first) if is_old else unguarded_store()
     run(store, *([] if is_old else first), change, propose(Touch(name, 30)), KEEP)
     data = store.lookup(name)
     assert not is_lock(data)
@@ -129,7 +134,7 @@ def test_every_other_change_yields_data_that_is_kept(how, rule_first, is_old):
 
 @pytest.mark.parametrize("is_old", [False, True], ids=["new-lock", "old-lock"])
 def test_the_holder_of_a_tagged_lock_cannot_renew_it(is_old):
-    store = upgraded_after(LOCK) if is_old else new_store()
+    store = upgraded_after(LOCK) if is_old else unguarded_store()
     run(store, *([] if is_old else [LOCK]))
     assert run(store, INTO_DATA["tags"][1], propose(TouchVersion(NAME, 10, 1))) == [2, WrongVersion(2)]
     assert store.lookup(NAME).deadline_us == 10 * SECOND_US, "the next holder has to wait for the lease"
@@ -183,7 +188,7 @@ def test_a_lock_from_before_the_upgrade_stays_one_while_it_is_renewed():
     ids=["shortcut", "delete", "append", "expiry"],
 )
 def test_the_history_shows_that_a_version_was_a_lock(ending, clock_us):
-    store = new_store()
+    store = unguarded_store()
     run(store, LOCK)
     run(store, ending, clock_us=clock_us)
     assert store.history.replaced.with_details(store.history.file(1), 2).attributes == MARK
@@ -191,13 +196,14 @@ def test_the_history_shows_that_a_version_was_a_lock(ending, clock_us):
 
 STEPS = st.sampled_from(
     [change for _, change in INTO_DATA.values()]
-    + [LOCK, *RENEWALS.values(), delete(NAME), rename(OTHER, NAME), write(NAME, b"2", 10)]
+    + [LOCK, *RENEWALS.values(), propose(Touch(NAME, 10)), delete(NAME), rename(OTHER, NAME), write(NAME, b"2", 10)]
 )
 
 
+@pytest.mark.parametrize("cluster_version", [LOCK_FIELD_SINCE, HELD_LOCKS_GUARDED_SINCE])
 @given(before=st.lists(STEPS, max_size=4), after=st.lists(st.lists(STEPS, min_size=1, max_size=3), max_size=8))
-def test_only_the_version_of_a_lock_request_goes_unkept(before, after):
-    store = new_store()
+def test_only_the_version_of_a_lock_request_goes_unkept(cluster_version, before, after):
+    store = new_store(cluster_version=cluster_version)
     requested = set()
 
     def apply(change):

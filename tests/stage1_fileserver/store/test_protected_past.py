@@ -9,7 +9,8 @@ import pytest
 from fileserver.model import commands as c
 from fileserver.model.errors import Gone
 from fileserver.model.keeping.kept import DAY_US
-from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import ANNOUNCER_KEY, LOCK_MARK, is_lock
+from fileserver.model.versions import HELD_LOCKS_GUARDED_SINCE
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept import rule_table
@@ -83,7 +84,7 @@ def test_in_cluster_version_7_a_second_undelete_forgets_the_whole_version() -> N
 
 @pytest.mark.parametrize("earlier", [(), (WRITE,)])
 def test_removing_a_lock_file_by_its_id_leaves_the_past_intact(earlier) -> None:
-    vault = Vault(LOCK_RULE, *earlier, LOCK_FILE)
+    vault = Vault(LOCK_RULE, *earlier, LOCK_FILE, cluster_version=HELD_LOCKS_GUARDED_SINCE - 1)
     at = vault.store.version
     vault.do(c.DeleteVersion(NAME, at))
     assert bool(vault.store.lookup(NAME)) == bool(earlier)
@@ -115,7 +116,8 @@ def test_a_former_lock_cannot_backdate_later_changes(cluster_version: int) -> No
 
 @pytest.mark.parametrize("edit", [c.Append(NAME, b"2", 99), c.Patch(NAME, 1, b"2", 99), c.AddToCounter(NAME, 11)])
 def test_disguising_a_file_as_a_lock_does_not_expose_later_edits(edit) -> None:
-    vault = Vault(LOCK_RULE, c.Write(NAME, b"1", 60, (LOCK_MARK,)), [edit], c.Delete(NAME))
+    announcement = c.Write(NAME, b"1", 60, ((ANNOUNCER_KEY, "1"), LOCK_MARK))
+    vault = Vault(LOCK_RULE, announcement, [edit], c.Delete(NAME))
     assert Past(vault.store).file(NAME, 2).content == b"12"
 
 

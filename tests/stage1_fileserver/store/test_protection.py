@@ -91,7 +91,7 @@ def test_changes_keep_the_current_version(vault: Vault, command) -> None:
     assert vault.refusal(c.DeleteVersion(NAME, 2)) is Reason.PROTECTED
     before = vault.store.lookup(NAME)
     vault.do(command)
-    vault.clock_us += 2_000_000
+    vault.clock_us += 60_000_000  # Until even a lock has expired.
     vault.do(WRITE)
     assert Past(vault.store).version(NAME, 2)._replace(origin=()) == before
     assert vault.refusal(c.Purge(NAME, 2)) is Reason.PROTECTED

@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.model.access.users import Author
-from fileserver.model.commands import DeleteVersion, MarkDeleted, Patch, Purge, SetAttributes, Write
+from fileserver.model.commands import Cas, DeleteVersion, MarkDeleted, Patch, Purge, SetAttributes, Write
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE, UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
@@ -300,7 +300,7 @@ def test_a_file_that_the_limit_of_versions_has_taken_for_a_temporary_one_is_foun
 
 def test_a_change_without_a_recorded_author_is_unknown():
     store = ruled_store()
-    run(store, write(b"s/a"), as_user(b"eve", lock(b"s/a")), as_user(b"eve", write(b"s/a", b"bad")))
+    run(store, write(b"s/a"), as_user(b"eve", lock(b"s/a")), as_user(b"eve", propose(Cas(b"s/a", b"bad", 2))))
     assert verdicts(store, 2, by=b"eve") == {b"s/a": UNKNOWN}
     assert verdicts(store, 2) == {b"s/a": READY}
 

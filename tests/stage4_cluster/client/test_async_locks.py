@@ -13,7 +13,7 @@ from fileserver.client import AsyncClient, Client, LockLostError, NotAppliedErro
 from fileserver.config import Address
 from tests.support.clients.event_loops import open_sockets, tasks_of
 from tests.support.clients.event_loops import run as run  # noqa: PLC0414 - a fixture
-from tests.support.clients.locks import LONG
+from tests.support.clients.locks import LONG, break_lock_async
 from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
 
 # The tests use the imported fixtures, and the exceptions come from whole `async with` statements.
@@ -59,7 +59,7 @@ def test_losing_the_lock_cancels_the_body(run, name):
         with anyio.fail_after(60), pytest.raises(LockLostError, match="no such file"):
             async with client.election(name, "me", lease_seconds=4), anyio.create_task_group() as group:
                 group.start_soon(anyio.sleep_forever)
-                await client.delete(name)
+                await break_lock_async(client, name)
                 await anyio.sleep_forever()
         await client.write(name, "the task isn't cancelled any more")
 
@@ -99,7 +99,7 @@ def test_the_bodys_exception_passes_unchanged(run, name, is_lost):
         with pytest.raises(KeyError) as caught:
             async with client.lock(name, lease_seconds=LONG):
                 if is_lost:
-                    await client.delete(name)
+                    await break_lock_async(client, name)
                 raise error
         assert caught.value is error
         assert not await client.list(name)
@@ -177,7 +177,7 @@ def test_the_cancellations_of_asyncio(cluster, name):
 
             with pytest.raises(LockLostError):
                 async with asyncio.timeout(60), client.lock(name, lease_seconds=3):
-                    await client.delete(name)
+                    await break_lock_async(client, name)
                     await asyncio.Event().wait()
             assert not asyncio.current_task().cancelling()
         await anyio.wait_all_tasks_blocked()

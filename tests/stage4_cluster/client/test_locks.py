@@ -16,7 +16,7 @@ from fileserver.client import (
     LockHeldError,
     LockLostError,
 )
-from tests.support.clients.locks import LONG, lined_up, queue, taker, until
+from tests.support.clients.locks import LONG, break_lock, lined_up, queue, taker, until
 from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
 
 
@@ -91,7 +91,7 @@ def test_a_waiter_renews_its_entry_and_replaces_a_lost_one(client, plain, name):
 
 def test_a_lost_lock_raises_at_the_end(client, plain, name):
     with pytest.raises(LockLostError, match="was lost: there is no such file"), client.lock(name, lease_seconds=LONG):
-        plain.delete(name)
+        break_lock(plain, name)
 
 
 def test_a_lock_can_be_released_early(client, plain, name):

@@ -208,7 +208,7 @@ def test_example(page, code, request, tmp_path):
     )
     with Client(cluster.servers, tls=cluster.tls) as client:
         for file in client.list():
-            client.delete(file.name)
+            client.delete(file.name, file.version)
         for name, content in scenario.before.items():
             client.write(name, content)
         with Process(
@@ -249,7 +249,7 @@ def test_an_example_waits_while_somebody_else_holds_its_lock(page, code, shared_
     (tmp_path / "example.py").write_text(program_of(code, scenario, shared_cluster))
     with Client(shared_cluster.servers) as client:
         for file in client.list():
-            client.delete(file.name)
+            client.delete(file.name, file.version)
         for name, content in scenario.before.items():
             client.write(name, content)
         command = [sys.executable, "-m", "example"]

@@ -22,7 +22,7 @@ from fileserver import testing
 from fileserver.client import Client
 from tests.stage4_cluster.languages.go_programs import build_go, needs_go
 from tests.stage4_cluster.languages.relay import relay_to
-from tests.support.clients.locks import LONG, queue, until
+from tests.support.clients.locks import LONG, break_lock, queue, until
 from tests.support.clusters import program_environment
 from tests.support.gateway import Web
 from tests.support.pki import AUTHORITY, Pki
@@ -197,7 +197,7 @@ def test_a_cancelled_waiter_releases_a_lock_whose_grant_it_never_received(actors
     actor = actors.start("lock", name, relay.port)
     if is_queued:
         until(lambda: queue(client, name))
-        client.delete(name)
+        break_lock(client, name)
     assert relay.has_muted.wait(PROMPT_SECONDS)
     actor.stdin.close()
     # On a busy machine, a retry can fetch the grant before the cancellation arrives.
@@ -212,7 +212,7 @@ def test_a_lock_that_was_granted_before_the_deadline_is_used(actors, server, cli
     relay.must_mute = lambda: any(file.path == name and file.version != token for file in client.list(name))
     actor = actors.start("lock", name, relay.port, seconds=3)
     until(lambda: queue(client, name))
-    client.delete(name)
+    break_lock(client, name)
     assert outcome(actor) == "done"
     assert relay.has_muted.is_set()
     assert not client.list(name)
@@ -266,7 +266,7 @@ def test_waiters_share_one_queue_in_order_of_arrival(actors, server, client, nam
         until(lambda: len(queue(client, path)) == 3)
         last = actors.start("lock", path, actors.port_of(server))
         until(lambda: len(queue(client, path)) == 4)
-        client.delete(path)
+        break_lock(client, path)
     assert outcome(first) == outcome(last) == "done"
     assert client.read(f"turns/{path}").text.split() == [actors.language, "test", actors.language]
 
@@ -413,7 +413,7 @@ def test_a_watch_and_a_waiter_outlast_cut_handshakes_beside_an_untrusted_server(
         relay.redirect(closed.getsockname()[1])
         until(lambda: len(relay.connections) > connections_before + 30)
         relay.redirect(actors.port_of(encrypted))
-        client.delete(name)
+        break_lock(client, name)
     assert outcome(waiter) == "done"
     assert "delete\n" in iter(watcher.stdout.readline, "")
 
@@ -450,7 +450,7 @@ def test_a_running_watch_and_a_waiter_outlast_an_expired_certificate(actors, enc
         assert watcher.stdout.readline() == "write\n"
         divert_briefly(watcher_relay, expired_port)
         divert_briefly(waiter_relay, expired_port)
-        client.delete(name)
+        break_lock(client, name)
     assert outcome(waiter) == "done"
     assert "delete\n" in iter(watcher.stdout.readline, "")
 

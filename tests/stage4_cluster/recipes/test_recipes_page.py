@@ -80,7 +80,7 @@ def test_a_worker_moves_on_if_its_job_is_finished_just_before_it_reads_it(client
     class OvertakenClient(Client):
         def read(self, name):
             if name == "queue/jobs/first":
-                client.delete_all("queue/")
+                client.delete_all("queue/jobs/")
                 recipes.submit(client, "second", "not a number")
             return super().read(name)
 

@@ -18,7 +18,7 @@ passes an interface, and leaves the code on both sides alone:
 * ``sealing``: moving content of medium size into blobs and back; these patch the product
 * ``mounts``: names, writes, caches and locks of a mount; these patch the product
 * ``meetings``: reverts and lifecycle rules among locks and mounts; these patch the product
-* ``marks``: data that is taken for a lock; these patch the product
+* ``marks``: data that is taken for a lock, or the reverse; these patch the product
 * ``services``: fenced transactions, announcements and campaigns; these patch the product
 * ``undoing``: which changes an undo takes back, and which it spares; these patch the product
 * ``replies``: what clients are answered, and the server's clock

@@ -110,7 +110,7 @@ class LeaseCountedFromReply(BuggyServer):
 class RenewalWithoutVersion(BuggyServer):
     """A former holder's renewal shortens the lease of the present one, and a third client gets the lock."""
 
-    conditions = _LOCKS
+    conditions = f"{_LOCKS} released-only=yes"  # From cluster version 11, the store refuses a plain touch.
     first_seed = 13
 
     def patched(self) -> AbstractContextManager[object]:

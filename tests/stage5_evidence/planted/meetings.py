@@ -14,7 +14,8 @@ from fileserver.store.queries import due
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _SHARED = "servers=1 faults=none clients=1 watchers=0 users=0 past=0 history-bytes=1000000 keepers=4 shared=0.03"
-_LOCKERS = f"{_SHARED} lockers=2"
+_LOCKERS = f"{_SHARED} lockers=2 released-only=yes"
+"""From cluster version 11, the store would refuse what these bugs attempt."""
 
 
 class RevertDeletesHeldLock(BuggyServer):

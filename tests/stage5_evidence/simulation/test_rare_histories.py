@@ -10,7 +10,7 @@ import pytest
 from fileserver.model import commands as c
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.locks.lock_marks import LOCK_MARK
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import KEPT, PAST
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
@@ -75,7 +75,7 @@ HISTORIES = {
     "a future version is purged": [KEEP, WRITE, c.Purge(b"a", 9)],
 }
 FROM_VERSION_7 = {
-    "a kept lock is made permanent": ([KEEP, LOCK], [PERSIST, WRITE], [b"holder"]),
+    "a kept lock is made permanent": ([KEEP, LOCK], [c.TouchVersion(b"a", 0, 1), WRITE], [b"holder"]),
     "a deleted file is reverted": ([KEEP, WRITE, DELETE], [c.Revert(b"a", 1)], [b"data"]),
     "a file is undeleted across a gap": (
         [KEEP, WRITE, WRITE, DELETE],
@@ -87,8 +87,9 @@ FROM_VERSION_7 = {
 
 
 @pytest.mark.parametrize("history", HISTORIES)
-def test_the_model_keeps_what_the_store_keeps(history: str) -> None:
-    compare({SUPPORTED_VERSION: HISTORIES[history]})
+@pytest.mark.parametrize("cluster_version", [PREVIOUS_VERSION, SUPPORTED_VERSION])
+def test_the_model_keeps_what_the_store_keeps(history: str, cluster_version: int) -> None:
+    compare({cluster_version: HISTORIES[history]})
 
 
 @pytest.mark.parametrize("history", FROM_VERSION_7)

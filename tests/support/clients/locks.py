@@ -44,3 +44,12 @@ def taker(client, name, **options):
             return held.version
 
     return take
+
+
+def break_lock(client, name):
+    """Delete a lock behind its holder's back."""
+    client.delete(name, client.stat(name).version)
+
+
+async def break_lock_async(client, name):
+    await client.delete(name, (await client.stat(name)).version)

@@ -15,7 +15,7 @@ from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.model_state import Outcome
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.commands import Aborted
-from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT
+from fileserver.model.errors import Invalid, Reason
 
 STORAGE_MODES: Final = {"set": "S", "add": "E", "replace": "R", "append": "A", "prepend": "P", "cas": "S"}
 VERBS: Final = (*STORAGE_MODES, "gets", "gats", "touch", "delete", "incr", "decr")
@@ -134,14 +134,16 @@ def check_reply(model: FilesModel, command: Command, known_index: int, lines: li
     ]
     for index, clock_us, before, after, _, outcome in steps:
         item = Item(after.version != before.version, after.content, after.flags, after.deadline_us)
-        if command.expected(before, clock_us) == (lines, item) or _is_over_quota(outcome, lines):
+        if command.expected(before, clock_us) == (lines, item) or _is_refused(outcome, lines):
             indexes.append(index)
     if not indexes:
         raise Violation(f"not true at any index since {known_index}: {lines!r:.200} for {command.encode()!r:.200}")
     return min(indexes)
 
 
-def _is_over_quota(outcome: Outcome, lines: list[bytes]) -> bool:
+def _is_refused(outcome: Outcome, lines: list[bytes]) -> bool:
+    """Return whether a reply reports the model's refusal because of a quota or a held lock."""
     error = outcome.error if isinstance(outcome, Aborted) else outcome
-    refusals = OVER_QUOTA, OVER_QUOTA_KEPT
-    return any(error == it and lines == [f"CLIENT_ERROR {it.shown_message}".encode()] for it in refusals)
+    if not isinstance(error, Invalid) or error.reason not in (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT, Reason.IN_USE):
+        return False
+    return lines == [f"CLIENT_ERROR {error.shown_message}".encode()]

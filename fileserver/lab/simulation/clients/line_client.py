@@ -238,7 +238,11 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
 
 
 def _refusal_by_the_store(reply: Reply) -> Invalid | None:
-    errors = (OVER_QUOTA, OVER_QUOTA_KEPT, PATH_TOO_LONG, FILE_ONTO_FOLDER) if reply.word == b"ERR_CMD_ERR" else ()
+    if reply.word != b"ERR_CMD_ERR":
+        return None
+    if held_lock := re.search(r"(\S+) is locked by (the holder of version \d+):", reply.line.decode()):
+        return Invalid(Reason.IN_USE, held_lock.groups())
+    errors = OVER_QUOTA, OVER_QUOTA_KEPT, PATH_TOO_LONG, FILE_ONTO_FOLDER
     return next((error for error in errors if gives_reason(reply, error.reason)), None)
 
 

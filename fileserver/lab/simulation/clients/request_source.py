@@ -15,6 +15,7 @@ from fileserver.model.commands import (
     AddToCounter,
     Append,
     Cas,
+    Check,
     CheckIdentity,
     CheckPrefix,
     Copy,
@@ -198,6 +199,8 @@ class RequestSource:
                 return first
         else:
             name = rng.choice(usable)
+            if rng.random() < 0.4:
+                return self._change(Write, self._any_name()), *self._aimed_at_lock(name, files[name].version)
             change = self._change_of_marked(name)
             is_recognizable = not isinstance(change, SetAttributes | Truncate)
             if is_recognizable and rng.random() < 0.6:
@@ -206,6 +209,21 @@ class RequestSource:
         if rng.random() < 0.1:
             return first, Write(name, b"7", rng.randint(1, 8), (LOCK_MARK,)), AddToCounter(name, size_max=0)
         return first, *(self._change_of_marked(name) for _ in range(rng.randint(1, 2)))
+
+    def _aimed_at_lock(self, name: bytes, version: int) -> tuple[TransactionCommand, ...]:
+        """Draw a change of a lock or of all names around it. Naming its version is enough for only some of them."""
+        rng = self._rng
+        changes: tuple[TransactionCommand, ...] = (
+            DeleteAll(name),
+            RenameAll(name, self._top_name() + b"/moved"),
+            Rename(name, self._any_name()),
+            Delete(name),
+            Delete(name, version),
+            Touch(name, rng.choice((0, 4))),
+            Cas(name, bytes_in(self._change(Append, name)), version),
+        )
+        change = rng.choice(changes)
+        return (Check(name, version), change) if rng.random() < 0.6 else (change,)
 
     def _is_ordinary(self, name: bytes) -> bool:
         """Return whether all clients may change a file in any way."""

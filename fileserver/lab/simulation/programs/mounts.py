@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 import attrs
 
-from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
+from fileserver.client.errors import BadRequestError, ClientError, LockHeldError, NoSuchFileError, VersionError
 from fileserver.client.session import EagerSession, Flag, Reply
 from fileserver.lab.simulation.checks.mounts import CELL_BYTES, UNCERTAIN, Action, Call, Holder, Verb
 from fileserver.lab.simulation.checks.names import DATA, FLOCKED, LOG, OLD_LOG
@@ -59,7 +59,7 @@ class _Session(EagerSession):
     async def call(self, request: Request, timeout_seconds: float | None = None) -> Reply:
         try:
             reply = await super().call(request, timeout_seconds)
-        except (NoSuchFileError, VersionError, BadRequestError):
+        except (NoSuchFileError, VersionError, BadRequestError, LockHeldError):
             self.kernel.answered_us = self.clock.awake_us
             raise
         self.kernel.answered_us = self.clock.awake_us

@@ -12,6 +12,7 @@ from typing import Final
 
 from fileserver.client.errors import (
     BadRequestError,
+    LockHeldError,
     NoSuchFileError,
     NotAppliedError,
     OutcomeUnknownError,
@@ -93,7 +94,7 @@ class RequestingProgram(Program):
             return replies.Reply(b"ERR_FILE_NOT_FOUND")
         except VersionError as error:
             return replies.Reply(b"ERR_VERSION %d" % error.version)
-        except BadRequestError as error:
+        except (BadRequestError, LockHeldError) as error:
             text = error.error.message if isinstance(error.error, Invalid) else str(error)  # The client may reword it.
             return replies.Reply(f"ERR_CMD_ERR {text}".encode())
 

@@ -24,6 +24,7 @@ from fileserver.client import (
     VersionError,
 )
 from fileserver.server.alone import serve_alone
+from tests.support.clients.locks import break_lock, break_lock_async
 from tests.support.mounts import until
 from tests.support.without_raft import server_without_raft
 
@@ -42,7 +43,7 @@ def client(servers):
     with Client(servers) as ours:
         for file in ours.list():
             with suppress(NoSuchFileError):
-                ours.delete(file.name)
+                ours.delete(file.name, file.version)
         yield ours
 
 
@@ -69,7 +70,7 @@ def test_a_fence_belongs_to_one_acquisition(client, servers):
 @pytest.mark.parametrize("is_empty", [False, True])
 def test_the_commit_notices_a_loss_before_the_holder_does(client, name, has_successor, is_empty):
     with suppress(LockLostError), client.lock(name, lease_seconds=600) as held:
-        client.delete(name)
+        break_lock(client, name)
         if has_successor:
             client.write(name, "successor", expires_in_seconds=600)
         with pytest.raises(LockLostError), client.transaction(lock=held) as changes:  # noqa: PT012 - the exit raises
@@ -200,7 +201,7 @@ def test_other_errors_end_a_campaign(client, error):
 
 
 def test_the_result_of_a_lost_term_is_discarded_but_not_that_of_a_resigned_one(client):
-    endings = [lambda term: term.release(), lambda _term: client.delete("x")]
+    endings = [lambda term: term.release(), lambda _term: break_lock(client, "x")]
 
     def lead(term):
         endings.pop()(term)
@@ -234,7 +235,7 @@ def test_a_lost_term_cancels_an_async_function(client, servers, backend):
             changes.append("terms", "+")
         terms = await ours.read("terms")
         if terms.content == b"+":
-            await ours.delete("x")
+            await break_lock_async(ours, "x")
             await anyio.sleep_forever()
         return terms.content
 
@@ -282,7 +283,7 @@ def test_a_campaign_survives_a_lost_term_after_a_task_group_has_failed(client, s
     async def lead(_term):
         if await ours.increment("terms") == 1:
             await survive_a_failed_task_group()
-            await ours.delete("x")
+            await break_lock_async(ours, "x")
             await anyio.sleep_forever()
         return "second term"
 
@@ -299,7 +300,7 @@ def test_a_lost_lock_does_not_hide_the_cancellation_of_its_task(client, servers,
     async def hold(ours):
         async with ours.lock("x", lease_seconds=2):
             await survive_a_failed_task_group()
-            await ours.delete("x")
+            await break_lock_async(ours, "x")
             if is_lost_first:
                 try:
                     await anyio.sleep_forever()

@@ -25,6 +25,7 @@ from fileserver.client import (
 from fileserver.client.locks.lock_file import LockFile
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
+from tests.support.clients.locks import break_lock
 from tests.support.mounts import until
 from tests.support.scripted_server import Script, in_thread, scripted
 
@@ -128,7 +129,7 @@ async def test_a_lock_whose_owner_is_gone_expires(client: Client) -> None:
 async def test_a_lost_lock_is_noticed(client: Client, successor: bytes) -> None:
     def work() -> None:
         with client.lock("x", lease_seconds=1) as held:
-            client.delete("x")
+            break_lock(client, "x")
             if successor:
                 client.write("x", successor)
             wait_until_lost(held)
@@ -143,7 +144,7 @@ async def test_a_former_holder_does_not_change_the_next_lease(client: Client) ->
     def work() -> None:
         with suppress(LockLostError), client.lock("x", lease_seconds=2) as held:
             with client.transaction() as transaction:
-                transaction.delete("x")
+                transaction.delete("x", held.version)
                 transaction.write("x", "the next holder", expires_in_seconds=1000)
             wait_until_lost(held)
         assert client.stat("x").expires_in_seconds > 2

@@ -144,8 +144,8 @@ def test_operations_have_distinct_ids() -> None:
 
 def test_a_rule_keeps_what_is_saved_over_a_lock(web: Web) -> None:
     web("PUT", "/rules?prefix=disguised/&days=1")
-    web("POST", "/locks/disguised/notes?expires_in=900", b"old")
-    saved = web("PUT", "/files/disguised/notes?expires_in=keep", b"new", **{"Keep-Attributes": "true"})
+    token = web("POST", "/locks/disguised/notes?expires_in=900", b"old").json["token"]
+    saved = web("PUT", "/files/disguised/notes?expires_in=keep", b"new", Keep_Attributes="true", If_Match=f'"{token}"')
     web("DELETE", "/files/disguised/notes")
     web("POST", f"/revert?prefix=disguised/&at={version_of(saved)}")
     assert web("GET", "/files/disguised/notes").body == b"new"

@@ -89,7 +89,8 @@ def test_a_lock_under_a_rule_can_be_released(client: Client) -> None:
     attributes = b'{"quintet-lock": "1"}'
     client.asks(b"attributes %d\r\n%b\r\nwrite kept/lock 0 60\r\n\r\n" % (len(attributes), attributes))
     client.backend.refused = refusal
-    assert client.asks(b"delete kept/lock\r\n") == b"OK\r\n"
+    version = client.backend.store.lookup(b"kept/lock").version
+    assert client.asks(b"delete kept/lock %d\r\n" % version) == b"OK\r\n"
 
 
 def test_a_flood_of_new_clients_is_refused_but_keeps_nobody_from_cleaning_up(client: Client) -> None:
