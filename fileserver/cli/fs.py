@@ -229,9 +229,15 @@ def read(
     if version is not None and at is not None:
         raise click.UsageError("--version and --at can't be combined")
     with cluster.connected() as client, skipped_if_unknown(skips_unknown):
+        if version is None and at is None:
+            found = find_name(client, name)
+        else:
+            from fileserver.cli.fs_commands.past_names import find_past_name  # noqa: PLC0415 - it would slow down every start
+
+            found = find_past_name(client, name)
         if at is not None:
-            version = file_at(client, find_name(client, name), at).version
-        _print_file(client, name, version, force)
+            version = file_at(client, found, at).version
+        _print_file(client, found, version, force)
 
 
 @main.command()
@@ -247,23 +253,23 @@ def cat(cluster: ClusterAccess, names: tuple[str, ...], force: bool) -> None:
     with cluster.connected() as client:
         for name in names:
             try:
-                _print_file(client, name, None, force)
+                _print_file(client, find_name(client, name), None, force)
             except library.NoSuchFileError as error:
                 warn(shown(str(error), sys.stderr))
                 exit_status = Exit.NO_SUCH_FILE
     sys.exit(exit_status)
 
 
-def _print_file(client: library.Client, name: str, version: int | None, force: bool) -> None:
-    found = find_name(client, name)
+def _print_file(client: library.Client, name: bytes, version: int | None, force: bool) -> None:
     text = TextOutput(sys.stdout.buffer) if is_terminal(sys.stdout) and not force else None
     try:
-        with explaining_absence(client, found, version):
-            client.read_into(found, text or sys.stdout.buffer, version=version)
+        with explaining_absence(client, name, version):
+            client.read_into(name, text or sys.stdout.buffer, version=version)
         if text is not None:
             text.finish()
     except NotText:
-        fail(f"{name} isn't text: redirect the output with > FILE, or print it with --force", FileClient.exit_os_error)
+        label = shown(name.decode(), sys.stderr)
+        fail(f"{label} isn't text: redirect the output with > FILE, or print it with --force", FileClient.exit_os_error)
     sys.stdout.buffer.flush()
 
 

@@ -6,8 +6,9 @@ import os
 import re
 import shlex
 import sys
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, NoReturn, TextIO
+from typing import Final, NoReturn, TextIO, TypeAlias
 from urllib.parse import unquote
 
 from fileserver.cli.common import fail
@@ -15,6 +16,8 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.arguments import encode_any_name, encode_name
 from fileserver.model.names import is_too_long, name_of, path_of
+
+_Lookup: TypeAlias = Callable[[Client, bytes], bool]
 
 _SPACE: Final = re.compile(r"(?<=.)%(?:20|C2%A0|E1%9A%80|E2%80%(?:8[0-9A]|AF)|E2%81%9F|E3%80%80)(?=.)")
 """The escape of a space of any width. At either end of a name, a space couldn't be seen."""
@@ -36,7 +39,14 @@ def shown(names: str, stream: TextIO | None = None) -> str:
     return with_spaces(names) if is_terminal(stream or sys.stdout) else names
 
 
-def find_name(client: Client, argument: str, *, changes: bool = False) -> bytes:
+def exists_now(client: Client, name: bytes) -> bool:
+    """Return whether the user can see a file or folder with this name."""
+    with suppress(DeniedError):
+        return is_folder(client, name) or client.exists(name)
+    return False
+
+
+def find_name(client: Client, argument: str, *, changes: bool = False, exists: _Lookup = exists_now) -> bytes:
     """Return the name of the file or folder that an argument stands for. Raises ClientError.
 
     An argument is a name, in which white space may be unescaped. If nothing has that name, it may be what a terminal
@@ -45,14 +55,14 @@ def find_name(client: Client, argument: str, *, changes: bool = False) -> bytes:
     """
     typed = os.fsencode(argument)
     name = encode_name(typed)
-    if _is_path_of_other_file(client, typed):
-        if changes or _exists(client, name):
-            _fail_as_ambiguous(client, typed, takes_backslashes=True)
+    if _is_path_of_other_file(client, typed, exists):
+        if changes or exists(client, name):
+            _fail_as_ambiguous(client, typed, exists, takes_backslashes=True)
         return name_of(typed)
     unescaped = _INVISIBLE.sub(lambda escape: chr(int("".join(escape.groups("")), 16)), argument)
-    if unescaped != argument and not _exists(client, name):
+    if unescaped != argument and not exists(client, name):
         with suppress(BadRequestError):
-            if _exists(client, meant := encode_any_name(unescaped)):
+            if exists(client, meant := encode_any_name(unescaped)):
                 return meant
     return name
 
@@ -73,16 +83,16 @@ def refuse_ambiguous_prefixes(client: Client, *prefixes: str) -> None:
             _fail_as_ambiguous(client, typed, ending=prefix[len(typed) :])
 
 
-def _is_path_of_other_file(client: Client, typed: bytes) -> bool:
+def _is_path_of_other_file(client: Client, typed: bytes, exists: _Lookup = exists_now) -> bool:
     """Return whether a name is also the path of another file or folder. Only names with an escape cost requests."""
     if path_of(typed) == typed:
         return False
     other = name_of(typed)
-    return not is_too_long(other) and _exists(client, other)
+    return not is_too_long(other) and exists(client, other)
 
 
 def _fail_as_ambiguous(
-    client: Client, typed: bytes, *, takes_backslashes: bool = False, ending: bytes = b""
+    client: Client, typed: bytes, exists: _Lookup = exists_now, *, takes_backslashes: bool = False, ending: bytes = b""
 ) -> NoReturn:
     """End the program. This isn't a ClientError, in whose text a terminal would show the escapes as spaces."""
 
@@ -90,7 +100,7 @@ def _fail_as_ambiguous(
         path = path_of(name)
         if path_of(path) == path and b"\0" not in path:
             return f"type {_quoted(path + ending)}"
-        if not _is_path_of_other_file(client, name):
+        if not _is_path_of_other_file(client, name, exists):
             return f"type {_quoted(name + ending)}"
         if takes_backslashes:
             return "type " + _quoted(name.replace(b"%", rb"\x25"))
@@ -109,12 +119,6 @@ def _quoted(word: bytes) -> str:
     if text.isprintable():
         return shlex.quote(text)
     return "$'" + repr(word + b'"')[2:-2] + "'"  # With a double quote in it, repr always uses single quotes.
-
-
-def _exists(client: Client, name: bytes) -> bool:
-    with suppress(DeniedError):
-        return is_folder(client, name) or client.exists(name)
-    return False
 
 
 def is_folder(client: Client, name: bytes) -> bool:

@@ -106,6 +106,33 @@ def test_a_path_is_read_if_it_is_no_name_but_never_deleted(fs, client):
     assert client.read(b"g%2520h").content == b"g%20h"
 
 
+@pytest.mark.parametrize(
+    ("command", "ending"),
+    [
+        *[(each, "") for each in ("purge @", "undo @ --since 1", "revert @ --at 1", "versions @", "read @ --at 1")],
+        ("purge -r @", "/file"),
+    ],
+)
+def test_a_deleted_lookalike_counts_where_its_versions_can_be_meant(fs, client, command, ending):
+    spaced, literal = PurePosixPath(f"old one{ending}"), PurePosixPath(f"old%20one{ending}")
+    for path in spaced, spaced, literal:
+        client.write(path, str(path))
+    client.delete(literal)
+    before = client.versions(spaced)
+    done = fs(*command.replace("@", "old%20one").split())
+    assert done.returncode == 2
+    assert "type old%2520one for exactly that path, or type 'old one'" in one_line(done)
+    assert client.versions(spaced) == before
+
+
+def test_a_deleted_file_is_read_by_its_path_and_purged_as_advised(fs, client):
+    version = client.write(PurePosixPath("only%20one"), "secret")
+    client.delete(PurePosixPath("only%20one"))
+    assert fs("read", "only%20one", "--version", str(version)).stdout == b"secret"
+    assert fs("purge", "only%2520one").returncode == 0
+    assert fs("read", "only%20one", "--version", str(version)).stdout == b""
+
+
 def test_a_name_works_without_a_lookalike(fs, client):
     assert lines(fs("rm", "g%2520h")) == []
     assert fs("read", "g%20h").stdout == b"g h"

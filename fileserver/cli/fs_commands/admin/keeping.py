@@ -7,7 +7,6 @@ import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from itertools import islice
 from typing import Final
 
 import attrs
@@ -32,9 +31,10 @@ from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, refuse_ambiguous_prefixes, shown, with_slash
+from fileserver.cli.fs_commands.past_names import find_past_name, was_folder
+from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes, shown, with_slash
 from fileserver.cli.units import Days
-from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, Rule
+from fileserver.client import BadRequestError, Client, ClientError, NoSuchFileError, Rule
 from fileserver.client.arguments import encode_prefix, keep_command
 from fileserver.client.history.former_names import (
     earlier_versions,
@@ -43,7 +43,6 @@ from fileserver.client.history.former_names import (
     has_earlier_versions,
     last_rename,
 )
-from fileserver.client.history.log import newest_events
 from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names
 from fileserver.client.history.past import leave_out_command
 from fileserver.client.history.rules import list_rules, rule_prefix
@@ -54,11 +53,9 @@ from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListVersions
+from fileserver.model.queries import ListVersions
 from fileserver.protocol.details import format_date
 
-_SEARCHED_NAMES_MAX: Final = 100
-"""How many files of a deleted folder are looked up in the history, each with a request."""
 _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
 """Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
 _PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove them all for good, run"
@@ -270,7 +267,7 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         raise click.UsageError("NAME is empty, which would stand for all files: name a file or a folder")
     cluster.act_as_admin()
     with cluster.connected() as client:
-        encoded = find_name(client, name, changes=True)
+        encoded = find_past_name(client, name, changes=True)
         # The purge removes the traces of a rename.
         others = other_names(client.session, encoded, recursive=recursive, version=version)
         is_cut_short = not others.is_complete
@@ -324,7 +321,7 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
 def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
     text = name.decode("utf-8", "replace")
-    if recursive and _was_folder(client, name):
+    if recursive and was_folder(client, name):
         return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):
         earlier = earlier_versions(client.session, name)
@@ -334,19 +331,6 @@ def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     prefix = with_slash(name)
     if recursive and not is_too_long(prefix):
         client.purge_all(prefix)  # The servers' logs may have files that the history has forgotten.
-    if not recursive and _was_folder(client, name):
+    if not recursive and was_folder(client, name):
         raise BadRequestError(f"{text} is a folder: add -r to include all its files")
     raise NoSuchFileError(f"there is no such file or folder, and no kept version: {text}")
-
-
-def _was_folder(client: Client, name: bytes) -> bool:
-    """Return whether a folder has files, kept versions or deletions, or versions in the history."""
-    prefix = with_slash(name)
-    if not is_too_long(prefix):
-        with suppress(DeniedError):
-            query = ListAllVersions(1, prefix=prefix)
-            if is_folder(client, name) or versions_in(run(client.session.call(query))):
-                return True
-            names = dict.fromkeys(change.name for change in run(newest_events(client.session, prefix, LISTED_MAX)))
-            return any(has_earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
-    return False

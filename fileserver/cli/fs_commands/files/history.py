@@ -14,6 +14,7 @@ from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import describe_fate, print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
+from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Change, LoggedChange, Watch
@@ -137,7 +138,7 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     To take back a change, pass its own version to undo --since. To return to a version, pass it to revert --version.
     """
     with cluster.connected() as client:
-        found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
+        found = versions_in(run(client.session.call(ListVersions(find_past_name(client, name)))))
         renamed = last_rename(found)
         former = former_name(client.session, renamed) if renamed else None
     is_table = is_terminal(sys.stdout) and not as_json

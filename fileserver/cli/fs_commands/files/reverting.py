@@ -31,7 +31,8 @@ from fileserver.cli.fs_commands.files.revert_notes import (
 )
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.past_names import find_past_name
+from fileserver.cli.fs_commands.spelling import is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, GoneError
 from fileserver.client.file_revert import Reverted, plan_loss, revert_version
@@ -116,7 +117,7 @@ def revert(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client, skipped_if_unknown(skips_unknown):
-        encoded = b"" if recursive and not name else find_name(client, name, changes=True)
+        encoded = b"" if recursive and not name else find_past_name(client, name, changes=True)
         if version is not None:
             _revert_version(client, encoded, version, options)
         elif at is not None:

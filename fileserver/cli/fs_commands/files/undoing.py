@@ -32,7 +32,8 @@ from fileserver.cli.fs_commands.files.revert_notes import (
 )
 from fileserver.cli.fs_commands.files.targets import plain_path
 from fileserver.cli.fs_commands.instants import WHEN, report_skipped
-from fileserver.cli.fs_commands.spelling import find_name, shown
+from fileserver.cli.fs_commands.past_names import find_past_name
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ChangedAgainError, Client, ClientError
 from fileserver.client.arguments import encode_prefix
@@ -110,7 +111,7 @@ def undo(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client:
-        name = find_name(client, path, changes=True) if path else b""
+        name = find_past_name(client, path, changes=True) if path else b""
         mistake = Mistake(name, since, until, encode_author(by), only_deletes)
         try:
             plan = run(plan_undo(client.session, mistake, exclusions, skips_unknown=skips_unknown, warn=warn))

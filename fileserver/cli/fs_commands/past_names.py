@@ -1,0 +1,44 @@
+"""Finds the file that an argument stands for, in commands that also reach deleted files."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from fileserver.cli.fs_commands.spelling import exists_now, find_name, is_folder, with_slash
+from fileserver.client import Client, DeniedError
+from fileserver.client.history.former_names import has_earlier_versions
+from fileserver.client.history.log import newest_events
+from fileserver.client.history.other_names import LISTED_MAX
+from fileserver.client.session import run, versions_in
+from fileserver.model.names import is_too_long
+from fileserver.model.queries import ListAllVersions
+
+_SEARCHED_NAMES_MAX: Final = 100
+"""How many files of a deleted folder are looked up in the history, each with a request."""
+
+
+def find_past_name(client: Client, argument: str, *, changes: bool = False) -> bytes:
+    """Like `find_name`, but a deleted file or folder counts for as long as it has versions.
+
+    Otherwise deleting the file ``a%20b`` and then purging it would purge ``a b``.
+    """
+    return find_name(client, argument, changes=changes, exists=_has_existed)
+
+
+def _has_existed(client: Client, name: bytes) -> bool:
+    return exists_now(client, name) or has_earlier_versions(client.session, name) or was_folder(client, name)
+
+
+def was_folder(client: Client, name: bytes) -> bool:
+    """Return whether a folder has files, kept versions or deletions, or versions in the history."""
+    prefix = with_slash(name)
+    if not is_too_long(prefix):
+        with suppress(DeniedError):
+            query = ListAllVersions(1, prefix=prefix)
+            if is_folder(client, name) or versions_in(run(client.session.call(query))):
+                return True
+            names = dict.fromkeys(change.name for change in run(newest_events(client.session, prefix, LISTED_MAX)))
+            return any(has_earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
+    return False
