@@ -29,7 +29,12 @@ from fileserver.server.directory import copy_marks, identity, members_file, stat
 from fileserver.server.directory.member_watch import has_moved, watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.protections import Protections, declaration_of
-from fileserver.server.directory.quarantine import stop_if_different, stop_if_replaced, stop_if_superseded
+from fileserver.server.directory.quarantine import (
+    stop_if_different,
+    stop_if_outvoted,
+    stop_if_replaced,
+    stop_if_superseded,
+)
 from fileserver.server.directory.recovery import recover, stop_if_corrupt
 from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.quiet_snapshots import snapshot_when_quiet
@@ -90,6 +95,7 @@ class Member:
         await nursery.start(run_node, node, self.transport)
         nursery.start_soon(watch_members, directory, self.config, node, self.transport, stop_requested)
         nursery.start_soon(stop_if_different, directory, self.backend.comparison)
+        nursery.start_soon(stop_if_outvoted, directory, self.backend.digest_exchange)
         nursery.start_soon(stop_if_corrupt, store)
         nursery.start_soon(stop_if_superseded, directory, self.transport, node, store)
         nursery.start_soon(stop_if_replaced, directory, self.transport, stop_requested)

@@ -37,6 +37,8 @@ from raftnode.versions import FIRST_VERSION, ClusterVersion, require_supported
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
 from statemachine.interface.immutable import immutable
 
+_MILESTONE_BITS = 21
+"""Milestones are 2**21 microseconds of cluster time apart, or about two seconds."""
 _BATCH = int(EntryKind.BATCH)
 _OPEN_SESSION = int(EntryKind.OPEN_SESSION)
 _EARLIER_BATCH = int(EntryKind.EARLIER_BATCH)
@@ -186,6 +188,8 @@ class Replica:
         Snapshots before release 0.5.0 lack this index, so their own has to do. The upgrade makes all replicas agree.
         """
         self.on_members_changed: Callable[[Configuration], None] = lambda _members: None
+        self.on_milestone: Callable[[], None] = lambda: None
+        """Called between two entries every few seconds of cluster time, at the same index on all servers."""
         self.on_skipping: Callable[[int], None] = lambda _index: None
         """Called with the last index of a snapshot that takes the place of the entries after `applied_index`."""
 
@@ -207,6 +211,8 @@ class Replica:
         elif entry:
             kind, stamp_us, session, sequence, acknowledged, payload = entries.decode(entry)
             if stamp_us > self.clock_us:
+                if stamp_us >> _MILESTONE_BITS != self.clock_us >> _MILESTONE_BITS and not self.is_halfway:
+                    self.on_milestone()
                 self.is_halfway = not self.machine.begin_to_advance(stamp_us)
                 if self.is_halfway:
                     return None

@@ -76,13 +76,19 @@ def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -
     if without:
         obstacles = [*_why_needed(without, members, statuses, unfit)]
     else:
-        obstacles = [*reasons, *_changing_members(members)]
+        obstacles = [*reasons, *_differences(statuses), *_changing_members(members)]
     problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
     warnings = [
         each for each in dict.fromkeys([*reasons, *problems, *_uneven_ports(statuses)]) if each not in obstacles
     ]
     kinds = {problem.kind for status in statuses.values() for problem in problems_of(status)}
     return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional, kinds)
+
+
+def _differences(statuses: Mapping[int, ServerStatus]) -> Iterator[str]:
+    """Yield the servers that differ. That is no obstacle to stopping one of them, which is part of the repair."""
+    for status in statuses.values():
+        yield from (str(problem) for problem in problems_of(status) if problem.kind == "servers_differ")
 
 
 def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:

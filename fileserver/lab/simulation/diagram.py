@@ -17,6 +17,7 @@ from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.trace import describe_message, describe_request
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
+from fileserver.server.backend.differences import REPORT_KIND
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
@@ -399,6 +400,8 @@ def _kind_and_words(data: bytes) -> tuple[str, str]:
         return "answers", f"no message: {error}"
     match message:
         case Committed() | DateReport():
+            kind = "heartbeats"
+        case ApplicationMessage() if message.kind == REPORT_KIND:
             kind = "heartbeats"
         case AppendEntries():
             kind = "entries" if message.entries else "heartbeats"

@@ -208,6 +208,10 @@ class FaultKind(enum.Enum):
     """Some machines or all restart with new addresses, or with each other's."""
     DAMAGE = "damage"
     """Any file of a running or stopped server is corrupted, shortened or deleted."""
+    ROLLBACK = "rollback"
+    """A server goes back to an earlier copy of its disk, while all others have what it forgets."""
+    LAST_DISK = "last-disk"
+    """All servers end, and all but one lose their disks. That one returns last."""
 
 
 class BadLink(enum.Enum):
@@ -226,8 +230,11 @@ RARE: Final = (
     FaultKind.CONTENT_ROT,
     FaultKind.MOVE,
     FaultKind.DAMAGE,
+    FaultKind.ROLLBACK,
+    FaultKind.LAST_DISK,
 )
 """Whether these happen is drawn separately."""
+DISK_LOSSES: Final = (FaultKind.LOST_DISK, FaultKind.ROLLBACK, FaultKind.LAST_DISK)
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -316,7 +323,7 @@ class RunOptions:
                 long_delay_us_max=rng.choice((200_000, 10_000_000)),
                 in_order=rng.random() < 0.5,
             ),
-            faults=(*rng.sample(kinds, rng.randint(1, 6)), *([FaultKind.LOST_DISK] if loses_disks else [])),
+            faults=(*rng.sample(kinds, rng.randint(1, 6)), *(DISK_LOSSES if loses_disks else ())),
             pause_between_faults_us=rng.choice((2_000_000, 6_000_000, 15_000_000)),
             notices_crashes=rng.choice((0.0, 0.5, 1.0)),
             survivals=rng.choice(((Survival.NOTHING,), (Survival.RANDOM,), tuple(Survival))),

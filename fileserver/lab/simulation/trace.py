@@ -16,6 +16,7 @@ from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.queries import ListFiles, Log, ReadEntry
+from fileserver.server.backend.differences import REPORT_KIND
 from fileserver.server.blobs.messages import BlobAhead, BlobList, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
@@ -236,6 +237,8 @@ def _(message: ProposalStatus) -> str:
 
 @describe_message.register
 def _(message: ApplicationMessage) -> str:
+    if message.kind == REPORT_KIND:
+        return "digests"
     about = decode(message)
     if isinstance(about, BlobAhead):
         return f"the first blob of staging {about.staging.number} in session {about.staging.session}"

@@ -37,6 +37,7 @@ SEVERITIES: Final = {
     "versions_growing": WARNING,
     "content_damaged": WARNING,
     "storage_damaged": WARNING,
+    "servers_differ": WARNING,
     "peer_refused": WARNING,
     "duplicate_server": WARNING,
     "certificate_refused": WARNING,
@@ -408,6 +409,10 @@ def _peers(status: ServerStatus, server: str) -> _Found:
     for refusal in status.refusals:
         message = f"{server} can't connect to server {refusal['id']}: {refusal['why']}"
         yield "peer_refused", message, "Compare the certificates, releases and configurations of the two servers."
+    for each in status.differing:
+        pair = "servers {} and {}".format(*sorted((status.id, each["id"])))
+        advice = 'Keep their directories, and follow "Servers differ" in docs/bad-day.md.'
+        yield "servers_differ", f"{pair} have different {each['part']}s, so their answers may differ", advice
     for each in status.rivals:
         rival = f"server {each['id']} at {each['host']} belongs to another cluster"
         message = f"{rival} that also counts {server} as a member, so clients may use either cluster"

@@ -252,6 +252,7 @@ class ServerStatus(_JsonObject):
     checkpoint: CheckpointStatus | None = _nested(CheckpointStatus, "checkpoint", None)
     certificates: Sequence[Mapping[str, Any]] = ()
     duplicates: Sequence[Mapping[str, Any]] = ()
+    differing: Sequence[Mapping[str, Any]] = ()
     rivals: Sequence[Mapping[str, Any]] = ()
     date: str | None = None
     clock_skew_seconds: float = 0

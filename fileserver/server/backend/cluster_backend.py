@@ -23,6 +23,7 @@ from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
 from fileserver.server.backend.date_exchange import DateExchange
+from fileserver.server.backend.digest_exchange import DigestExchange
 from fileserver.server.backend.members import parse_document
 from fileserver.server.backend.pending_blobs import PendingBlobs
 from fileserver.server.backend.pending_changes import PendingChanges
@@ -95,6 +96,7 @@ class ClusterBackend:
         self.growth: Final = GrowthWatch(store)
         self.survey: Final = DirectorySurvey()
         self.comparison: Final = Comparison(store, blobs, node, runtime)
+        self.digest_exchange: Final = DigestExchange(store, node, runtime)
         self._config: Final = config
         self._certificates: Final = certificates
         self._duplicates: Final = duplicates
@@ -371,6 +373,7 @@ class ClusterBackend:
             certificates=self._certificates(),
             duplicates=self._duplicates(),
             rivals=self._rivals(),
+            differing=self.digest_exchange.status(),
             standbys=[each.status(round(most.clock * 1e6), self.date.read_us()) for each in self.store.standbys],
             **self.date.status().json,
         )

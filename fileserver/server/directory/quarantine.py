@@ -1,8 +1,9 @@
 """Keep a server from serving data that its clients can't rely on.
 
-Its files differ from those of most servers (:mod:`fileserver.server.backend.comparison`), or they belong to a cluster
-that was founded by mistake (:func:`raftnode.network.handshake.supersedes`) or that ``recover`` has replaced. A restart
-wouldn't help, so a mark in the directory also keeps the server from starting.
+Its files differ from those of most servers (:mod:`fileserver.server.backend.comparison`), or its log does
+(:mod:`fileserver.server.backend.differences`). Or they belong to a cluster that was founded by mistake
+(:func:`raftnode.network.handshake.supersedes`) or that ``recover`` has replaced. A restart wouldn't help, so a mark in
+the directory also keeps the server from starting.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import trio
 from fileserver.host.durable_file import write_durably
 from fileserver.platforms import probes
 from fileserver.server.backend.comparison import Comparison
+from fileserver.server.backend.digest_exchange import DigestExchange
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from raftnode.eventloop.threads import run_in_thread
@@ -25,6 +27,7 @@ from raftnode.node.node import Node
 from raftnode.storage.errors import StorageError
 
 MARK_NAME: Final = "differs"
+OUTVOTED_NAME: Final = "outvoted"
 SUPERSEDED_NAME: Final = "superseded"
 REPLACED_NAME: Final = "replaced"
 
@@ -38,6 +41,17 @@ class FilesDiffer(StorageError):
         super().__init__(
             f"the files of this server differ from those of most others: move {directory} away and start the server, "
             "which gets everything from them"
+        )
+
+
+class Outvoted(StorageError):
+    """The server has applied another log than most servers."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(
+            "the log of this server differs from that of most others, as after a disk was rolled back. This server may "
+            f"have acknowledged writes that the others lack, so keep {directory}. To save its files and bring it back, "
+            'follow "Servers differ" in docs/bad-day.md'
         )
 
 
@@ -72,9 +86,11 @@ def require_not_replaced(directory: Path) -> None:
 
 
 def require_sound(directory: Path) -> None:
-    """Raise FilesDiffer or Superseded if the server has stopped because of that."""
+    """Raise FilesDiffer, Outvoted or Superseded if the server has stopped because of that."""
     if probes.exists(directory / MARK_NAME):
         raise FilesDiffer(directory)
+    if probes.exists(directory / OUTVOTED_NAME):
+        raise Outvoted(directory)
     if probes.exists(directory / SUPERSEDED_NAME):
         raise Superseded(directory)
 
@@ -113,3 +129,11 @@ async def stop_if_different(directory: Path, comparison: Comparison) -> None:
         with suppress(OSError):
             await run_in_thread(write_durably, directory / MARK_NAME, f"at {comparison.checkpoint!r}\n")
         raise FilesDiffer(directory)
+
+
+async def stop_if_outvoted(directory: Path, exchange: DigestExchange) -> None:
+    """Exchange digests until cancelled, or until a majority turns out to have another log. Raises Outvoted."""
+    await exchange.run_until_outvoted()
+    with suppress(OSError):  # An empty file needs no room on a full disk.
+        await run_in_thread(write_durably, directory / OUTVOTED_NAME, "")
+    raise Outvoted(directory)

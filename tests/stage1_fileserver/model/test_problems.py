@@ -76,6 +76,7 @@ CASES = [
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
     ({"damaged": ["birth-mark", "clock"]}, "storage_damaged", "rewritten yet: birth-mark, clock"),
     ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),
+    ({"differing": [{"id": 1, "part": "log"}]}, "servers_differ", "servers 1 and 2 have different logs"),
     ({"rivals": [{"id": 3, "host": "a"}]}, "peer_refused", "server 3 at a belongs to another cluster"),
     ({"duplicates": [{"id": 3, "addresses": ["a:1", "b:1"]}]}, "duplicate_server", "3 runs twice, at a:1 and b:1"),
     (certificate(300 * DAY, 365 * DAY, "wrong key"), "certificate_refused", "(peer, http): wrong key"),

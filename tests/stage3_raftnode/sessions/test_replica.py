@@ -62,6 +62,15 @@ def test_a_session_is_known_by_the_index_of_the_entry_that_opened_it() -> None:
     assert log.replica.session_of(4) is None
 
 
+def test_milestones_fall_between_entries_every_few_seconds() -> None:
+    log = Log()
+    indexes = []
+    log.replica.on_milestone = lambda: indexes.append(log.replica.applied_index)
+    for seconds in (1, 2, 3, 4, 60):
+        log.apply(encode_tick(seconds * 1_000_000))
+    assert indexes == [2, 4]
+
+
 def test_opening_again_with_the_same_nonce_changes_nothing() -> None:
     log = Log()
     log.open(3, 77)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import deepcopy
 from random import Random
 
 from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
@@ -20,6 +21,11 @@ class TimedDisk(SimulatedDisk):
         self.flush_us_max = 1_000
         self.spent_us = 0
         """The time that flushes took since this was last set to 0."""
+
+    def copy_to(self, empty: TimedDisk) -> TimedDisk:
+        """Fill an empty disk with copies of all files, and return it."""
+        empty._directories = deepcopy(self._directories)
+        return empty
 
     def write(self, handle: int, buffers: Sequence[Chunk], offset: int, *, flush: bool) -> int:
         """See FileSystem."""

@@ -1,7 +1,7 @@
 """Faults, drawn from the seed. They may overlap, and each ends after a while.
 
-All of them happen to real servers, and Raft has to survive them. Disks keep what was flushed, with two exceptions, each
-for a minority of servers at a time: any file may be damaged, and whole disks may be lost. Blobs may
+All of them happen to real servers, and Raft has to survive them. Disks keep what was flushed, except where other
+servers still have it: any file may be damaged, and whole disks may be lost or rolled back. Blobs may
 rot on any number of servers. If no copy of one is left when the faults end, the operator puts its file back.
 """
 
@@ -32,8 +32,12 @@ LONGEST_PAUSE_US = 60 * SECOND_US
 LONGEST_JUMP_US = 300 * SECOND_US
 CLOCK_DRIFT_PPM = 100_000
 SLOWEST_FLUSH_US = 5 * SECOND_US
+LAST_DISK_US = 8 * SECOND_US
+"""How long the only server with data stays down."""
 ROOM_LEFT_BYTES = 2_000
 RECONFIGURED = ("history_bytes", "max_file_bytes", "snapshot_log_bytes", "request_timeout_us")
+_UNSETTLING = frozenset({FaultKind.MEMBERS, FaultKind.RECOVERY, FaultKind.MOVE, FaultKind.CONTENT_ROT})
+"""With these faults, one server's log doesn't tell whether it can stand in for the others."""
 
 
 class FaultInjector:
@@ -46,6 +50,7 @@ class FaultInjector:
         self._rng = Random(f"faults {environment.seed}")
         self._stopped = False
         self._damaged_boots: set[tuple[int, int]] = set()
+        self._kept_down: set[int] = set()
         self.moves = Moves(environment, servers)
         self.struck: Counter[str] = Counter()
         """The number of faults by kind."""
@@ -72,6 +77,8 @@ class FaultInjector:
             FaultKind.CONTENT_ROT: self._content_rot,
             FaultKind.MOVE: partial(self.moves.move, self._rng),
             FaultKind.DAMAGE: self._damage,
+            FaultKind.ROLLBACK: self._rollback,
+            FaultKind.LAST_DISK: self._last_disk,
         }
 
     @property
@@ -100,6 +107,7 @@ class FaultInjector:
     def heal(self) -> None:
         """End all faults. Servers with damaged disks stay down."""
         self._stopped = True
+        self._kept_down.clear()
         self._environment.network.cut_exactly(frozenset())
         self._environment.network.calm()
         for server in self._servers.values():
@@ -141,6 +149,8 @@ class FaultInjector:
         self._environment.loop.after(self._while_us(), lambda: self._start(server))
 
     def _start(self, server: SimulatedServer) -> None:
+        if server.server_id in self._kept_down:
+            return
         if not server.up and server.retired is None and not server.has_left:
             server.start()
 
@@ -507,6 +517,65 @@ class FaultInjector:
         noticed_us = 2 * self._environment.options.raft.election_timeout_us_max
         self._environment.loop.after(noticed_us + self._while_us(), exchange)
         return f"server {server.server_id}"
+
+    def _last_disk(self) -> str | None:
+        """Erase all servers but the leader. They have to wait for it, instead of founding an empty cluster."""
+        leader = self._leader()
+        if leader is None or not self._is_calm() or not self._has_saved_all(leader):
+            return None
+        for server in self._servers.values():
+            server.crash("most disks are lost", power_cut=False)
+        self._environment.network.hang_up_all()
+        for server in self._others(leader):
+            server.exchange_disk()
+        self._kept_down.add(leader.server_id)
+        self._environment.loop.after(LAST_DISK_US, partial(self._let_return, leader))
+        return f"only server {leader.server_id} keeps its disk"
+
+    def _let_return(self, server: SimulatedServer) -> None:
+        self._kept_down.discard(server.server_id)
+        self._start(server)
+
+    def _rollback(self) -> str | None:
+        """Copy the disk of a server, and put that copy back a little later."""
+        server = self._some()
+        if server is None or not self._is_calm():
+            return None
+        server.stop()
+        image = server.take_image()
+        self._start(server)
+        raft = server.node.raft
+        vote = raft.current_term, raft.voted_for
+
+        def put_back() -> None:
+            # Raft can't survive the loss of a vote, or of an entry that a majority needs.
+            raft = server.node.raft
+            if self._stopped or not self._is_calm() or server.is_leader or (raft.current_term, raft.voted_for) != vote:
+                return
+            if all(map(self._has_saved_all, self._others(server))):
+                server.crash("its disk is rolled back", power_cut=False)
+                server.roll_back(image)
+                self._environment.network.hang_up(server.server_id)
+                self._environment.tell("fault", FaultKind.ROLLBACK.value, f"server {server.server_id} is rolled back")
+
+        self._environment.loop.after(self._while_us(), put_back)
+        return f"the disk of server {server.server_id} is copied"
+
+    def _is_calm(self) -> bool:
+        """Return whether the first members all run with sound disks, and no fault will change the members."""
+        if len(self._servers) < 2 or {*self._environment.options.faults} & _UNSETTLING:
+            return False
+        return all(server.up and not self._is_unsure(server) for server in self._servers.values())
+
+    def _has_saved_all(self, server: SimulatedServer) -> bool:
+        """Return whether a server has the latest term, and has saved the log of every other."""
+        own = server.node.raft
+        return own.hard_state_is_saved and all(
+            other.current_term <= own.current_term
+            and other.log.last_index <= own.persisted_index
+            and other.log.last_term == own.log.last_term
+            for other in (each.node.raft for each in self._servers.values())
+        )
 
     def _may_lose_disk(self, server: SimulatedServer) -> bool:
         """Return whether Raft allows it: a minority at a time, and while no deposed leader is paused."""

@@ -35,6 +35,7 @@ from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.model.commands import Proposal, Result
 from fileserver.server.backend.cluster_backend import ClusterBackend
+from fileserver.server.backend.differences import REPORT_KIND
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine, served_versions
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
@@ -624,6 +625,8 @@ class SimulatedServer:
             tasks += [self.backend.comparison.run, self._stop_if_different]
         if load.keepers:
             tasks += [pruner.run, eraser.run]
+        if self.environment.options.faults:  # Other runs are scenarios, which count and filter their messages.
+            tasks.append(self._exchange_digests)
         for task in tasks:
             self.runtime.start(task)
 
@@ -640,6 +643,10 @@ class SimulatedServer:
         keeps_members = bool(faults) and not faults & {FaultKind.MEMBERS, FaultKind.RECOVERY}
         is_outvoted = keeps_members and environment.options.servers >= 3 and model.date_offset_us is not None
         return environment.wall_clocks.boot(self.server_id, is_outvoted=is_outvoted, may_jump=may_jump)
+
+    async def _exchange_digests(self) -> None:
+        await self.backend.digest_exchange.run_until_outvoted()
+        raise Violation(f"server {self.server_id} stops as outvoted, although its log is sound")
 
     async def _stop_if_different(self) -> None:
         await self.backend.comparison.differs.wait()
@@ -846,6 +853,18 @@ class SimulatedServer:
         self.cluster = self.environment.cluster
         self._cluster_id = 0
 
+    def take_image(self) -> TimedDisk:
+        """Return a copy of the disk, for `roll_back`."""
+        assert not self.up, "it runs"
+        return self.disk.copy_to(self.make_disk(self.rng.randrange(1 << 32)))
+
+    def roll_back(self, image: TimedDisk) -> None:
+        """Replace the disk by an earlier copy."""
+        assert not self.up, "it runs"
+        self.disk = image
+        self.blob_files.saved_before_damage = max(self.blob_files.saved_before_damage, self.node.raft.persisted_index)
+        self.has_new_disk = True
+
     def read_log(self) -> Log:
         """Return the whole log up to the last entry on its disk."""
         assert not self.up, "it runs"
@@ -909,7 +928,7 @@ class SimulatedServer:
         """Check a message, and hand it to the network."""
         environment = self.environment
         decoded = codec.decode(message).message
-        if isinstance(decoded, ApplicationMessage):
+        if isinstance(decoded, ApplicationMessage) and decoded.kind != REPORT_KIND:
             self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
         elif isinstance(decoded, Message):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)
@@ -954,6 +973,8 @@ class SimulatedServer:
     async def _run_ticks(self) -> None:
         while True:
             await self.runtime.sleep(TICK_US)
+            if differing := self.backend.digest_exchange.status():
+                raise Violation(f"server {self.server_id} reports that sound servers differ from it: {differing}")
             self._busy_ticks += 1
             self.service.tick()
             self._flush()

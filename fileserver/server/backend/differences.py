@@ -1,0 +1,91 @@
+"""Which servers have applied another log than this one, or have another state at the same log index. Pure.
+
+The checksum of the log is the same in every release, so a server is outvoted if a majority shares another one. The hash
+of the state also covers bookkeeping, and may change with the code. It is only compared between equal builds, and never
+outvotes anybody.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
+
+import attrs
+
+from statemachine.interface.configuration import Configuration
+
+REPORT_KIND: Final = 50
+"""The kind of the `ApplicationMessage` whose first string is a `Report`."""
+WITNESSES_MIN: Final = 2
+"""One server's word never outvotes another, even if it is the only voter."""
+_HEAD: Final = struct.Struct("<Q8s")
+_POINT: Final = struct.Struct("<QI16s")
+
+
+class Digests(NamedTuple):
+    """What a server had at one log index."""
+
+    log: int
+    state: bytes
+
+
+class Report(NamedTuple):
+    """A server's digests at some recent log indexes."""
+
+    cluster_id: int
+    build: bytes
+    points: Mapping[int, Digests]
+
+    def encode(self) -> bytes:
+        """Return the report as it is sent."""
+        points = (_POINT.pack(index, *digests) for index, digests in self.points.items())
+        return _HEAD.pack(self.cluster_id, self.build) + b"".join(points)
+
+    @classmethod
+    def decode(cls, data: bytes) -> Report | None:
+        """Parse a report; return None if it is malformed."""
+        try:
+            cluster_id, build = _HEAD.unpack_from(data)
+            points = {index: Digests(log, state) for index, log, state in _POINT.iter_unpack(data[_HEAD.size :])}
+        except struct.error:
+            return None
+        return cls(cluster_id, build, points)
+
+
+@attrs.define(slots=True)
+class Differences:
+    """The result of the last comparison with each server."""
+
+    _parts: dict[int, str] = attrs.Factory(dict)
+    """By server: whether its log or its state differs."""
+    _other_logs: dict[int, list[tuple[int, int]]] = attrs.Factory(dict)
+    """By server: the indexes at which its log differs, with its checksums there."""
+
+    def compare(self, own: Report, sender: int, theirs: Report) -> None:
+        """Compare two reports at their latest common index. Without one, the previous result stands."""
+        common = own.points.keys() & theirs.points.keys()
+        if not common or own.cluster_id != theirs.cluster_id:
+            return
+        self._parts.pop(sender, None)
+        self._other_logs.pop(sender, None)
+        latest = max(common)
+        if own.points[latest].log != theirs.points[latest].log:
+            self._parts[sender] = "log"
+            checksums = ((index, theirs.points[index].log) for index in common)
+            self._other_logs[sender] = [(index, log) for index, log in checksums if log != own.points[index].log]
+        elif own.build == theirs.build and own.points[latest].state != theirs.points[latest].state:
+            self._parts[sender] = "state"
+
+    def status(self, members: Collection[int]) -> list[Mapping[str, object]]:
+        """Return the members that differ from this server, ready for JSON."""
+        return [{"id": each, "part": part} for each, part in sorted(self._parts.items()) if each in members]
+
+    def is_outvoted(self, configuration: Configuration) -> bool:
+        """Return whether a majority of the voters shares another checksum at one index."""
+        witnesses: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
+        for server_id in self._other_logs.keys() & configuration.electors:
+            for claim in self._other_logs[server_id]:
+                witnesses[claim].add(server_id)
+        return any(len(each) >= WITNESSES_MIN and configuration.is_quorum(each) for each in witnesses.values())

@@ -1,0 +1,80 @@
+"""Exchanges digests with the other servers, to notice if they differ (:mod:`fileserver.server.backend.differences`).
+
+Digests can only be compared at equal log indexes. Idle servers are all at the same one. Busy servers rarely are, so
+each also reports its last few milestones (:attr:`raftnode.sessions.replica.Replica.on_milestone`). Nothing is written
+to the log or the disk.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from typing import Final
+
+from fileserver.build import build_id
+from fileserver.model.versions import DIGESTS_EXCHANGED_SINCE
+from fileserver.server.backend.differences import REPORT_KIND, Differences, Digests, Report
+from fileserver.store.store import Store
+from raftnode.attachments import ApplicationMessage
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime
+
+REPORT_US: Final = 2_000_000
+LAST_REPORT_US: Final = 200_000
+"""How long an outvoted server waits for its last report to leave."""
+MILESTONES_KEPT: Final = 8
+
+
+class DigestExchange:
+    """Compares this server with the others."""
+
+    def __init__(self, store: Store, node: Node, runtime: Runtime) -> None:
+        """Begin to record milestones, and to receive reports."""
+        self._store = store
+        self._node = node
+        self._runtime = runtime
+        self._build = build_id().encode()
+        self._milestones: deque[tuple[int, Digests]] = deque(maxlen=MILESTONES_KEPT)
+        self._differences = Differences()
+        node.replica.on_milestone = self._record_milestone
+        node.receivers[REPORT_KIND] = self._receive
+
+    def status(self) -> list[Mapping[str, object]]:
+        """Return the members that differed from this server when the two last had an index in common."""
+        return self._differences.status(self._node.raft.configuration.members)
+
+    async def run_until_outvoted(self) -> None:
+        """Report to the other members, and return once a majority turns out to have applied another log."""
+        while True:
+            await self._runtime.sleep(REPORT_US)
+            self._send_report()
+            if self._differences.is_outvoted(self._node.raft.configuration):
+                await self._runtime.sleep(LAST_REPORT_US)
+                return
+
+    def _send_report(self) -> None:
+        report = self._report()
+        if not report.points:
+            return
+        message = ApplicationMessage(REPORT_KIND, (report.encode(),))
+        raft = self._node.raft
+        for server_id in sorted(raft.configuration.members - {raft.server_id}):
+            if (self._node.supported_version(server_id) or 0) >= DIGESTS_EXCHANGED_SINCE:
+                self._node.send(server_id, message)
+
+    def _receive(self, sender: int, message: ApplicationMessage) -> None:
+        if message.strings and (theirs := Report.decode(message.strings[0])):
+            self._differences.compare(self._report(), sender, theirs)
+
+    def _record_milestone(self) -> None:
+        self._milestones.extend(self._current_point().items())
+
+    def _report(self) -> Report:
+        return Report(self._node.replica.cluster_id, self._build, dict(self._milestones) | self._current_point())
+
+    def _current_point(self) -> dict[int, Digests]:
+        """Return the digests at the applied index, unless the state is between two indexes."""
+        replica = self._node.replica
+        if replica.version.number < DIGESTS_EXCHANGED_SINCE or replica.is_halfway or self._store.is_unloaded:
+            return {}
+        return {replica.applied_index: Digests(replica.history, bytes.fromhex(self._store.state_hash()))}
