@@ -92,6 +92,7 @@ def _prepare(world, name):
     _assume_object_lock(world)
     with world.using(world.here):
         work_as_anna(world, "write", "")
+    world.break_lock(name)
     write(world, "client", name, 9)
     world.model.known_since = None
 

@@ -58,6 +58,7 @@ def newest_version(world, name):
 def _write_without_default(world, name):
     with world.using(world.here):
         configure_object_lock(world, None)
+        world.break_lock(name)
         write(world, "client", name, 9)
         configure_object_lock(world, "COMPLIANCE" if world.model.protection.default_since else None)
 

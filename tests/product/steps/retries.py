@@ -135,6 +135,7 @@ def repeat_with_key(world, how, name):
     _assume_free_access(world)
     _let_anna(world, "write")
     target = NAMES[NAMES.index(name) - 1]
+    world.break_lock(name)
     request, intent = _request_for(world, how, name, target)
     answers = {}
     for user in _USERS:
@@ -158,6 +159,7 @@ def reuse_key(world, how, name):
     _let_anna(world, "write")
     target = NAMES[NAMES.index(name) - 1]
     kinds = {"end of a large body": "large write", "query": "incr", "destination": "copy", "method": "copy"}
+    world.break_lock(name)
     request, intent = _request_for(world, kinds.get(how, "write"), name, target)
     _delete(world, target)
     set_counter(world, name, 41)
