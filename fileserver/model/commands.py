@@ -1190,7 +1190,7 @@ class Proposal:
     staged: Staged | None = None
     """If set, the commands' own content is empty. The proposal uses up the staging even if it is refused."""
     keeps_access: bool = False
-    """Whether overwritten files keep their owners and modes (`after_overwrite`). Set by the service."""
+    """Whether overwritten files keep their owners and modes even before `ACCESS_ALWAYS_KEPT_SINCE`."""
     address: str = ""
     """The IP address of the client that changes rights, for the audit log. Set by the service."""
 

@@ -73,7 +73,7 @@ class Survives(Flag):
     COPY = auto()
     """The copy gets the item from its source. So does a reverted file from the version that comes back."""
     OVERWRITE = auto()
-    """A write or a ``cas`` keeps the item. An attribute survives only those of HTTP, S3 and ``put``.
+    """A write or a ``cas`` keeps the item. An attribute also survives a copy or an upload onto its file.
 
     A field doesn't survive if a copy, a rename or a revert replaces its file.
     """

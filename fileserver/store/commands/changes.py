@@ -61,6 +61,7 @@ from fileserver.model.files import (
 from fileserver.model.keeping.kept import Protection, RuleState
 from fileserver.model.locks.lock_marks import LOCK_ORIGIN, as_data, is_lock, without_mark
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
+from fileserver.model.versions import ACCESS_ALWAYS_KEPT_SINCE
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.effects import APPEND, DELETE, WRITE, Effect, SharedFile
 from fileserver.store.commands.kept_changes import KeptChanges
@@ -247,9 +248,13 @@ class Changes:
         surviving = Origin(*origin_after(OVERWRITE, old.origin))
         return surviving._replace(former_identity=former_identity).packed
 
-    def overwriting(self, name: Name, attributes: Attributes) -> Attributes:
-        """Return the attributes that came with new content, and those of the current file that survive."""
-        if not self._keeps_access:
+    def overwriting(self, name: Name, attributes: Attributes, *, is_replica: bool = False) -> Attributes:
+        """Return the attributes that came with new content, and those of the current file that survive.
+
+        None survive in a replica, which ``copy`` writes: it must equal its original in the other cluster.
+        """
+        is_replica = is_replica or self.copy_step is not None
+        if not self._keeps_access and (is_replica or self._state.cluster_version < ACCESS_ALWAYS_KEPT_SINCE):
             return attributes
         old = self.open(name)
         if old is not None and old.attributes:

@@ -16,6 +16,7 @@ from fileserver.model.files import (
     COUNTER_MAX,
     COUNTER_MIN,
     PATH_BYTES_MAX,
+    SOURCE_ATTRIBUTE,
     Attributes,
     Exptime,
     File,
@@ -80,7 +81,9 @@ def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> in
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
     """Create or replace a file."""
     name = command.name
-    attributes = changes.overwriting(name, command.attributes)
+    # If the target keeps no record of a `copy`, that sends no `CopyStep`. But its files still name their source.
+    is_replica = SOURCE_ATTRIBUTE in dict(command.attributes)
+    attributes = changes.overwriting(name, command.attributes, is_replica=is_replica)
     if type(command) in _KEEPING_EXPIRY:
         return changes.write_keeping_expiry(name, command.content, attributes).version
     deadline_us = changes.deadline_us(command.exptime)

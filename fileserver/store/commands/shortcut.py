@@ -12,11 +12,12 @@ from operator import itemgetter
 from typing import Final
 
 from fileserver.model.access.users import NOT_SIGNED_IN, Author
+from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.attributes.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
 from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
 from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.versions import HELD_LOCKS_GUARDED_SINCE, LOCK_FIELD_SINCE
+from fileserver.model.versions import ACCESS_ALWAYS_KEPT_SINCE, HELD_LOCKS_GUARDED_SINCE, LOCK_FIELD_SINCE
 from fileserver.store.commands.receipts import keep_all_receipts
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Work
@@ -43,7 +44,9 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:  # noqa: C901
         return None
     if state.table.may_expire and not writes.if_versions and _may_replace_held_lock(state, names):
         return None
-    if writes.keeps_access and _may_keep_access(state, writes):
+    # `put_all` keeps the mode and the owner for plain writes, because looking at each file first would be slow.
+    always_keeps = state.cluster_version >= ACCESS_ALWAYS_KEPT_SINCE
+    if (writes.attributes if always_keeps else writes.keeps_access) and _may_keep_access(state, writes):
         return None
     if HAS_LASTING_FIELDS and _replaces_origin(state, writes):
         return None
@@ -75,7 +78,9 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:  # noqa: C901
         yield from state.meter.for_each(_with_rules(state, writes, authors, deadlines), state.kept.record)
     if state.copies.by_prefix:
         state.copies.note_changes(names, state.date_us, state.table.files)
-    replaced = state.table.put_all(names, last_version, deadlines, writes.contents, writes.attributes, state.date_us)
+    replaced = state.table.put_all(
+        names, last_version, deadlines, writes.contents, writes.attributes, state.date_us, keeps_access=always_keeps
+    )
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
@@ -109,6 +114,8 @@ def _with_rules(
             old = table.get(name)
             unused = table.unused.get(name, 0)
         attributes = writes.attributes[at] if writes.attributes else ()
+        if not attributes and old and old.attributes and state.cluster_version >= ACCESS_ALWAYS_KEPT_SINCE:
+            attributes = after_overwrite(name, old.attributes, ())
         deadline_us = deadlines[at] if deadlines else 0
         new = as_file((version, deadline_us, writes.sizes[at], writes.contents[at], attributes, date_us, ()))
         written[name] = new

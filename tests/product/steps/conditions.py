@@ -9,9 +9,9 @@ from tests.product.ways import ways_to
 from tests.product.world import assume
 
 
-def _written(world, way, name, data):
+def _written(world, name, data):
     old = world.model.tree.files.get(name, EMPTY)
-    return Intent({name: File(data.content, is_private=old.is_private and way in {"http", "s3"})}, needs_folder=False)
+    return Intent({name: File(data.content, is_private=old.is_private)}, needs_folder=False)
 
 
 @step(way=ways_to("create"), name=NAMES)
@@ -20,7 +20,7 @@ def create(world, way, name):
     data = world.data(9)
     result = world.via(way, "create", world.top + name, data=data)
     exists = name in world.model.tree.files
-    world.expect(result, Intent(obstacle=f"{name} exists") if exists else _written(world, way, name, data))
+    world.expect(result, Intent(obstacle=f"{name} exists") if exists else _written(world, name, data))
 
 
 @step(way=ways_to("replace"), name=NAMES)
@@ -33,7 +33,7 @@ def replace_version(world, way, name):
     world.expect(result, Intent(obstacle="the version is wrong"))
     result = world.via(way, "replace", world.top + name, "current", data=data)
     names_version = way != "s3"  # An ETag describes the content.
-    world.expect(result, attrs.evolve(_written(world, way, name, data), names_version=names_version))
+    world.expect(result, attrs.evolve(_written(world, name, data), names_version=names_version))
 
 
 @step(way=("client", "http"), name=NAMES, target=NAMES)
@@ -45,6 +45,4 @@ def commit_if_missing(world, way, name, target):
     if name in world.model.tree.files or not world.model.may(world.user, "read", name):
         world.expect(result, Intent(obstacle=f"{name} exists or can't be read"))
     else:
-        world.expect(
-            result, _written(world, way, target, data) if way == "http" else Intent({target: File(data.content)})
-        )
+        world.expect(result, _written(world, target, data) if way == "http" else Intent({target: File(data.content)}))

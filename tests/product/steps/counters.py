@@ -76,7 +76,7 @@ def write_keeping_expiry(world, way, name, size):
         result = world.via("fs", "cas", path, version, "--keep-expiry", data=data)
     else:
         result = world.via(way, "write_keeping_expiry", path, data=data)
-    new = File(data.content, old.expires, is_private=old.is_private and way == "http")
+    new = File(data.content, old.expires, is_private=old.is_private)
     world.expect(result, Intent({name: new}, needs_folder=False, names_version=way == "fs cas"))
 
 

@@ -52,7 +52,7 @@ def write(world, way, name, size):
     def new(old):
         if way == "mount":
             return world.edited(old, data.content)
-        return File(data.content, is_private=old.is_private and way in {"http", "s3"})
+        return File(data.content, is_private=old.is_private)
 
     _change(world, way, "write", name, new=new, needs_file=False, data=data)
 
@@ -65,7 +65,7 @@ def write_expiring(world, way, name, size):
         result = world.via(way, "write", path, "--expires", DAY_SECONDS, data=data)
     else:
         result = world.via(way, "write_expiring", path, DAY_SECONDS, data=data)
-    new = File(data.content, expires=True, is_private=old.is_private and way == "http")
+    new = File(data.content, expires=True, is_private=old.is_private)
     world.expect(result, Intent({name: new}, needs_folder=False))
     if not result.status:
         _check_lives_for_a_day(world, name)
@@ -168,9 +168,8 @@ def cas(world, name, is_current):
             world.admin(world.here).stat(as_path(path)).version, f"$(version {world.here.name} '{as_argument(path)}')"
         )
     obstacle = "the version is wrong" * (exists and not is_current)
-    world.expect(
-        world.fs("cas", path, version, data=data), Intent({name: File(data.content)}, obstacle, names_version=True)
-    )
+    new = File(data.content, is_private=world.model.tree.files.get(name, EMPTY).is_private)
+    world.expect(world.fs("cas", path, version, data=data), Intent({name: new}, obstacle, names_version=True))
 
 
 def _transfer(world, way, method, name, target):

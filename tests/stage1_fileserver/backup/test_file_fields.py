@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import attrs
 import pytest
 
 from fileserver.backup.restoring import restore
@@ -106,7 +105,7 @@ CHANGES = [
     (EDIT, append(b"a", b"er")),
     (RENAME, rename(b"a", b"b")),
     (COPY, copy(b"a", b"b")),
-    (OVERWRITE, attrs.evolve(write(b"a", b"new"), keeps_access=True)),
+    (OVERWRITE, write(b"a", b"new")),
 ]
 
 

@@ -88,6 +88,18 @@ def test_files_are_deleted_only_if_asked_and_only_within_the_prefix(source, targ
     assert [*files_of(target, top)] == [top + name for name in left]
 
 
+@pytest.mark.parametrize("content", [b"new", LARGE], ids=["written", "copied"])
+def test_a_copy_loses_the_mode_and_the_owner_with_its_original(source, target, top, content):
+    source.write(top + "key", "old", attributes={"mode": "0100600", "uid": "7"})
+    source.write(top + "next", content)
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        source.rename(top + "next", top + "key")
+        catch_up(standby, source)
+    assert target.read(top + "key").content == content
+    assert target.info(top + "key").attributes.keys() <= {"mtime"}
+
+
 def test_a_new_start_finds_changes_that_keep_size_and_date_and_sends_nothing_else(source, target, top, relays):
     with source.transaction() as changes:
         changes.write(top + "a", "a"), changes.write(top + "b", "b"), changes.write(top + "large", LARGE)

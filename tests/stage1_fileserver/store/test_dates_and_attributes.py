@@ -40,8 +40,8 @@ ALL = (("checksum-md5", "0"), *MODE, ("mtime", "1"))
 @pytest.mark.parametrize(
     ("proposal", "date_us", "attributes"),
     [
-        (write(b"a"), 9, ()),
-        (cas(b"a", 1), 9, ()),
+        (write(b"a"), 9, MODE),
+        (cas(b"a", 1), 9, MODE),
         (append(b"a", b"2"), 9, MODE),
         (propose(Extend(b"a", b"2", ANY_VERSION, 9)), 9, MODE),
         (propose(Prepend(b"a", b"2", ANY_VERSION, 9)), 9, MODE),

@@ -51,6 +51,7 @@ OTHERS = st.one_of(
     ),
     st.builds(quota, st.sampled_from([b"", b"a/"]), st.sampled_from([0, 5, 999]), st.sampled_from([0, 2, 99])),
     st.builds(write, NAMES, flags=st.just(7)),
+    st.builds(Write, NAMES, st.just(b""), st.just(0), st.just((("mode", "0600"), ("mtime", "1")))).map(propose),
     st.builds(append, NAMES, st.just(b"line")),
 )
 EXPTIMES = st.sampled_from([0, 0, 0, 1, -1])
@@ -86,7 +87,7 @@ def everything_in(store: Store) -> object:
 
 
 @settings(max_examples=examples(400), deadline=None)
-@given(st.sampled_from([1, 2, 3, SUPPORTED_VERSION, SUPPORTED_VERSION]), st.booleans(), st.lists(STEPS, max_size=6))
+@given(st.sampled_from([1, 2, 3, 10, SUPPORTED_VERSION, SUPPORTED_VERSION]), st.booleans(), st.lists(STEPS, max_size=6))
 def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, has_users: bool, steps: list) -> None:
     compare(cluster_version, has_users, steps)
 

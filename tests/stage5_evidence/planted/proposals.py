@@ -22,6 +22,7 @@ from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.clients import ClientTable
+from fileserver.store.tables.files import file_table
 from fileserver.store.tables.files.file_table import FileTable
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
@@ -134,3 +135,13 @@ class ThrottledForEver(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Never release throttled clients, nor ask for a turn to do so."""
         return patch.multiple(Scheduler, _release=lambda _: None, deadline_us=lambda _: None)
+
+
+class FastPathDropsMode(BuggyServer):
+    """A plain write makes a private file readable."""
+
+    conditions = "servers=1 faults=none users=0 folders=0.6 files=1"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Keep no attribute in a run of plain writes."""
+        return patch.object(file_table, "after_overwrite", lambda *_: ())

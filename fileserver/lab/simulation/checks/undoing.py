@@ -16,7 +16,7 @@ import attrs
 from fileserver.lab.simulation.checks.file_state import NEVER_WAS, FileState
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.attributes.metadata_table import COPY, attributes_after
+from fileserver.model.attributes.metadata_table import COPY, LASTING_ATTRIBUTES, attributes_after
 from fileserver.model.commands import DeleteVersion, Purge
 from fileserver.model.events import EventKind
 from fileserver.model.files import TAGS_ATTRIBUTE, without_times
@@ -177,7 +177,7 @@ class _Judge:
         if selected and not self._is_rewritten(name):
             # A condition can only require that a file is missing, and not that it has been missing all along.
             last = version if replaced.version else self._now + 1
-            beginnings = [each for each in self._beginnings(name) if _is_like(left, each.before)]
+            beginnings = [each for each in self._beginnings(name) if _is_back_at(left, each.before)]
             later = self._later_changes(name, (beginnings or selected[:1])[-1])
             lost = [each.version for each in later if each.version < last and not each.may_be_unrecorded]
             faults[f"overwrites the later changes {lost} of"] = bool(lost)
@@ -236,7 +236,7 @@ class _Judge:
     def _had_earlier_state(self, name: bytes) -> bool:
         """Return whether a file with a selected change needed nothing at some time during the undo."""
         states = [_as_data(each) for each in self._states_of(name)]
-        return any(_is_like(state, first.before) for first in self._beginnings(name) for state in states)
+        return any(_is_back_at(state, first.before) for first in self._beginnings(name) for state in states)
 
     def _may_stay(self, name: bytes) -> bool:
         """Return whether a finished undo may have left a file alone, although it has a selected change."""
@@ -309,6 +309,13 @@ def _add(changes: list[Change], change: Change) -> None:
 
 def _as_data(file: FileState) -> FileState:
     return NEVER_WAS if file.is_lock else file
+
+
+def _is_back_at(file: FileState, earlier: FileState) -> bool:
+    """Return whether a file has an earlier state. It may have kept a mode or an owner which that state lacks."""
+    lacking = LASTING_ATTRIBUTES.difference(dict(earlier.attributes))
+    attributes = tuple(pair for pair in file.attributes if pair[0] not in lacking)
+    return _is_like(attrs.evolve(file, attributes=attributes), earlier)
 
 
 def _is_like(file: FileState, other: FileState) -> bool:

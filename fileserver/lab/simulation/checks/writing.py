@@ -16,8 +16,9 @@ from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NOT_FOUND, TOO_LARGE, Error, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
-from fileserver.model.files import Attributes, flags_of
+from fileserver.model.files import SOURCE_ATTRIBUTE, Attributes, flags_of
 from fileserver.model.locks.lock_marks import LOCK_MARK
+from fileserver.model.versions import ACCESS_ALWAYS_KEPT_SINCE
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 
 FileChange: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
@@ -42,7 +43,9 @@ def change_file(model: ModelState, command: FileChange) -> int:
             return 0
         case c.Write() | c.Cas():
             flags = flags_of(command.attributes)
-            kept = overwriting(model, name, attributes_in(command))
+            kept = overwriting(
+                model, name, attributes_in(command), is_replica=SOURCE_ATTRIBUTE in dict(command.attributes)
+            )
         case c.Prepend():
             content += old.content
         case c.Increment():
@@ -159,9 +162,12 @@ def _tagged(file: FileState, tags: str) -> FileState:
     return attrs.evolve(file, attributes=_merged(file.attributes, ((TAGS, tags),)))
 
 
-def overwriting(model: ModelState, name: bytes, new: Attributes) -> Attributes:
-    """Add the attributes that survive an overwrite."""
-    old = model.past[name][-1].attributes if model.draft.keeps_access else ()
+def overwriting(model: ModelState, name: bytes, new: Attributes, *, is_replica: bool = False) -> Attributes:
+    """Add the attributes that survive an overwrite. A standby's files get only those of their originals."""
+    is_exact = is_replica or model.draft.is_copy_step or model.cluster_version < ACCESS_ALWAYS_KEPT_SINCE
+    if is_exact and not model.draft.keeps_access:
+        return tuple(sorted(new))
+    old = model.past[name][-1].attributes
     surviving = {key: text for key, text in old if text.isdecimal() and _is_lasting(key, text)}
     return tuple(sorted((surviving | dict(new)).items()))
 

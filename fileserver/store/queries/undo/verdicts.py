@@ -133,7 +133,7 @@ def _compared(state: State, reversal: Reversal, earlier: _Earlier, current: File
     attributes = _restorable(old.attributes)
     has_same_attributes = attributes == _restorable(current.attributes)
     if not has_same_attributes and earlier.row is None and reversal.verdict is UndoVerdict.CHANGED:
-        # An earlier undo through the gateway has preserved the owner and the mode.
+        # An earlier undo has preserved the owner and the mode.
         preserved = after_overwrite(reversal.name, current.attributes, old.attributes)
         has_same_attributes = _restorable(preserved) == _restorable(current.attributes)
     if not has_same_attributes or old.size != current.size:

@@ -21,6 +21,7 @@ from zlib import crc32
 
 import attrs
 
+from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.content.contents import PIECE_BYTES, Content, memory_of, slice_of
 from fileserver.model.files import (
     FLAGS_MAX,
@@ -291,10 +292,13 @@ class FileTable:
         contents: Sequence[bytes],
         attributes: Sequence[Attributes],
         modified_us: int,
+        *,
+        keeps_access: bool,
     ) -> tuple[list[int], list[int], list[Content], list[int], list[Attributes]]:
         """Create or replace small files, and return the versions, sizes, content, dates and attributes that they had.
 
         The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
+        With ``keeps_access``, a file that is given no attributes keeps its mode and owner.
         """
         is_plain = not (deadlines or attributes or self.views)
         place = -1
@@ -328,6 +332,8 @@ class FileTable:
             else:
                 deadline_us = deadlines[place] if deadlines else 0
                 own = attributes[place] if attributes else ()
+                if old_attributes and keeps_access and not own:
+                    own = after_overwrite(name, old_attributes, ())
                 self.put(name, (version, deadline_us, size, content, own, modified_us, ()), old)
                 all_old_attributes[place] = shown_attributes(old_attributes, origin) if origin else old_attributes
                 self.digest -= version - old_version  # All versions are added below.

@@ -84,10 +84,10 @@ def test_a_chmod_during_an_http_upload_lasts(servers, files):
     assert survivors(files) == ACCESS | {"mode": "0100400"}
 
 
-def test_put_sets_only_the_mode_and_write_replaces_everything(files, tmp_path):
+def test_put_sets_only_the_mode_and_write_sets_nothing(files, tmp_path):
     (local := tmp_path / "k").write_bytes(b"newer")
     local.chmod(0o640)
     files.put(local, "b/k")
     assert survivors(files) == ACCESS | {"mode": "0100640"}
     files.write("b/k", b"new")
-    assert survivors(files) == {}
+    assert survivors(files) == ACCESS | {"mode": "0100640"}
