@@ -57,6 +57,7 @@ BUNDLES: Final = {
     "minio": Bundle(_from_conda_forge, ["minio-server=2025.01.20", "minio-client=2025.08.13"]),
     "bun": Bundle(_from_conda_forge, ["bun=1.3.11"]),
     "helm": Bundle(_from_conda_forge, ["kubernetes-helm=4.2.0"]),
+    "traefik": Bundle(_from_conda_forge, ["traefik=3.7.1"]),
     "s5cmd": Bundle(_from_conda_forge, ["s5cmd=2.3.0"]),
     "s3-programs": Bundle(
         _programs_from_pypi, ["ansible==12.3.0", "awscli==1.46.3", "barman==3.19.1", "boto3", "psycopg2-binary"]

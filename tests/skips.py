@@ -53,6 +53,7 @@ _OTHER_SOURCES = {
     "terraform": "install it from conda-forge",
     "terragrunt": "install it from conda-forge",
     "tofu": "install OpenTofu",
+    "traefik": "install it from conda-forge",
     "tsc": "npm install -g typescript",
     "uv": "pipx install uv",
 }

@@ -16,11 +16,17 @@ import trio
 from tests.support.clusters import ROOT, eventually
 from tests.support.processes import Process
 
+_CA_PATH = "/etc/ssl/quintet-ca.pem"
 
-def configuration_of(name: str, api: str = "http") -> str:
-    """Return the configuration of a proxy for the HTTP or S3 port."""
+
+def configuration_of(name: str, api: str = "http", ca: Path | None = None) -> str:
+    """Return the configuration of a proxy for the HTTP or S3 port. Without a CA, edit it as the manual says."""
     (path,) = (ROOT / "deploy" / "proxy").glob(f"{api}-{name}.*")
-    return path.read_text()
+    text = path.read_text()
+    if ca is not None:
+        return text.replace(_CA_PATH, str(ca))
+    lines = [line for line in text.splitlines(keepends=True) if _CA_PATH not in line]
+    return "".join(lines).replace("proxy_pass https:", "proxy_pass http:")
 
 
 @contextmanager
@@ -45,6 +51,10 @@ def running_proxy(name: str, text: str, port: int, directory: Path) -> Iterator[
     elif name == "caddy":
         text = "{\nadmin off\ndefault_bind 127.0.0.1\n}\n" + text
         options = ["run", "--adapter", "caddyfile", "--config", str(config)]
+    elif name == "traefik":
+        config = directory / "proxy.yml"
+        options = [f"--entrypoints.web.address=127.0.0.1:{port}", f"--providers.file.filename={config}"]
+        options += ["--global.checknewversion=false", "--global.sendanonymoususage=false"]
     config.write_text(text)
     with Process([program, *options], stdin=subprocess.DEVNULL, env={"HOME": str(directory)}) as process:
         try:
