@@ -89,7 +89,8 @@ def test_results_can_be_pickled_and_weakly_referenced() -> None:
 )
 def test_the_types_keep_to_what_the_decorators_support(module: object) -> None:
     for kind in vars(module).values():
-        if isinstance(kind, type) and attrs.has(kind) and kind not in FROM_ATTRS:
+        is_decorated = isinstance(kind, type) and "__attrs_attrs__" in vars(kind)  # A plain subclass declares nothing.
+        if is_decorated and kind not in FROM_ATTRS:
             from_attrs = attrs.fields_dict(Fate) if issubclass(kind, Fate) else ()
             assert [*declared_fields(kind), *from_attrs] == [*attrs.fields_dict(kind)]
             for member in vars(kind).values():

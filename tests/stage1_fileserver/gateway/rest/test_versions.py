@@ -154,7 +154,7 @@ def test_a_dry_run_and_a_locked_rule(web: Web, folder: str) -> None:
     for wrong in ("lock=true", "lock=true&days=1&versions=1", "lock=yes&days=1", "versions=1&dry_run="):
         assert web("PUT", f"{url}&{wrong}").status == 400
     assert web("PUT", f"{url}&days=30&lock=true").status == 204
-    for weaker in ("&days=29", "&days=29&dry_run=true", "&days=30&versions=9", "a&days=1"):
+    for weaker in ("&days=29", "&days=29&dry_run=true", "&days=30&versions=9", "a*&days=1"):
         assert web("PUT", url + weaker).status == 409
     for target in (url, f"/versions?prefix={folder}", f"/versions/{folder}a?version={old}"):
         assert web("DELETE", target).status == 409
