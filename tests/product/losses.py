@@ -33,7 +33,7 @@ def run_without_loss(world, words, run):
         return _run_copy(world, run)
     admin = world.admin(world.here)
     folder = folder_in(world, words)
-    before = _kept_versions(admin, folder) if command == "keep" else _current_versions(admin, folder)
+    before = _lasting_versions(admin, folder) if command == "keep" else _current_versions(admin, folder)
     contents = {} if command == "keep" else {each: _read(admin, *each) for each in before}
     result = run()
     if result.status:
@@ -66,11 +66,18 @@ def _current_versions(admin, top):
     return {(each.name, each.version) for each in admin.list(top)}
 
 
-def _kept_versions(admin, top):
+def _lasting_versions(admin, top):
+    """Return the kept versions that no present rule is about to remove. Servers prune the others at any moment."""
+    limits = [rule.versions for rule in admin.rules(top) if rule.versions]
+    return _kept_versions(admin, top, min(limits, default=None))
+
+
+def _kept_versions(admin, top, limit=None):
     found = set()
     for name in {each.name for each in admin.list(top)}:
         with suppress(NoSuchFileError):
-            found |= {(name, each.version) for each in admin.versions(name) if each.is_kept and not each.is_deletion}
+            earlier = [each for each in admin.versions(name) if not each.is_latest][:limit]
+            found |= {(name, each.version) for each in earlier if each.is_kept and not each.is_deletion}
     return found
 
 
