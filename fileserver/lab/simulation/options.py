@@ -84,7 +84,7 @@ class Load:
     followers: int = 0
     """The number of programs that follow changes with the product's client: a mirror, a watch, and so on in turn."""
     lockers: int = 0
-    """The number of programs that compete for a lock. Every third one does that as version 0.2.0 did."""
+    """The number of programs that compete for a lock. Every third one does that with plain commands."""
     updaters: int = 0
     """The number of programs that update, increment, touch and revert expiring files with the product's client."""
     undoers: int = 0

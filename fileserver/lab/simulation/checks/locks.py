@@ -102,7 +102,7 @@ class LockChecker:
         self._steps = len(steps)
 
     def _check_displacement(self, step: Step) -> None:
-        """Check a change by another client. The locks of version 0.2.0 have no mark, so nothing can spare them."""
+        """Check a change by another client. Locks made of plain commands have no mark, so nothing can spare them."""
         is_untold = isinstance(step.proposal.commands[0], RevertAll | RemoveDue)
         if step.before.is_lock and is_untold:
             raise Violation(f"{step.proposal.commands[0]} displaces the holder with version {step.before.version}")

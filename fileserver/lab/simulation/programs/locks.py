@@ -141,10 +141,11 @@ class LockingProgram(Program):
             await holding.release()
 
 
-class OldLockingProgram(LockingProgram):
-    """Locks as version 0.2.0 does: it knows no queue, and renews with a plain touch.
+class PlainLockingProgram(LockingProgram):
+    """Locks as a user of nc might: it knows no queue, and renews with a plain touch.
 
-    It has the longest lease. A late touch of that version could shorten the lease of the next holder.
+    It has the longest lease. Its late touch is refused if it meets the next holder's lock, but before cluster version
+    11 it could shorten that lease.
     """
 
     async def _round(self) -> None:
@@ -152,7 +153,7 @@ class OldLockingProgram(LockingProgram):
         checker = self._environment.locks
         value = self._next_value()
         seconds = max(LEASE_SECONDS)
-        with suppress(VersionError, NoSuchFileError, *_NO_OUTCOME), _unless_over_quota():
+        with suppress(VersionError, NoSuchFileError, LockHeldError, *_NO_OUTCOME), _unless_over_quota():
             ends_at = now() + seconds
             version = await self._change(Cas(self._lock, value, 0, seconds))
             for _ in range(self._rng.randint(1, 2)):
