@@ -146,9 +146,9 @@ def test_the_versions_that_restores_skip_are_no_instants():
                 restore(client, BytesIO(file.getvalue()), Count())
             client.keep("s/")
             for at in [20261228, 1_798_000_000, *(each + 1 for each in versions)] if versions else ():
-                for ask in client.revert_all, client.list, client.read:
+                for ask, name in (client.revert_all, "s/"), (client.list, "s/a"), (client.read, "s/a"):
                     with pytest.raises(BadRequestError, match=f"there never was a version {at}"):
-                        ask("s/a", at=at)
+                        ask(name, at=at)
             versions.append(client.write("s/a", b""))
             assert [client.read("s/a", at=each).version for each in versions] == versions
             save(client, file := BytesIO(), Count())

@@ -209,7 +209,7 @@ KEEPING = [
 RENAMING = [
     "line rename {a} {b}",
     lambda it: it.client.rename(it.a, it.b),
-    lambda it: it.client.rename_all(it.a, it.b),
+    lambda it: it.client.rename_all(f"{it.a}*", it.b),
     "fs mv {a} {b}",
     "http MOVE /files/{a} Destination:/files/{b}",
 ]
