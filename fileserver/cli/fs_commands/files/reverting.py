@@ -164,6 +164,9 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
             if earlier.files and not options.is_dry_run:
                 sys.exit(Exit.PARTLY_DONE)
             return
+        if not options.is_dry_run:
+            run(require_upgraded(client.session))
+            run(refuse_locked(client.session, [then.name]))
     version = client.info(then.name, at=chosen.version).version
     _confirm_file(client, then.name, version, chosen, options)
     if options.is_dry_run:
@@ -178,9 +181,6 @@ def _confirm_file(client: Client, name: bytes, version: int, at: Chosen | None, 
 
 
 def _revert_file(client: Client, name: bytes, version: int, at: Chosen, *, respects_locks: bool) -> None:
-    if respects_locks:
-        run(require_upgraded(client.session))
-        run(refuse_locked(client.session, [name]))
     conditions = [CheckUnlocked(name)] if respects_locks else []
     reverted = run(revert_version(client.session, name, version, conditions=conditions, at=at, allows_loss=True))
     _report_file(name, reverted)
