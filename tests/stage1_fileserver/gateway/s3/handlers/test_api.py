@@ -61,7 +61,7 @@ def test_an_object_keeps_its_content_and_headers(bucket, files):
     assert etag == f'"{hashlib.md5(b"hello", usedforsecurity=False).hexdigest()}"'
     for answer in (bucket.head_object(Key="a b/ü+%20"), bucket.get_object(Key="a b/ü+%20", VersionId="null")):
         assert answer.items() >= {**headers, "Metadata": metadata, "ETag": etag, "ContentLength": 5}.items()
-    name = f"{bucket.name}/a%20b/ü+%2520"
+    name = f"{bucket.name}/a%20b/ü+%2520".encode()
     assert files.read(name).content == b"hello"
     assert files.info(name).attributes.items() >= {"mtime": "12.5", "content-type": "text/x-a"}.items()
     overridden = bucket.get_object(Key="a b/ü+%20", ResponseContentType="a/b", ResponseContentDisposition="x\r\ny: z")
