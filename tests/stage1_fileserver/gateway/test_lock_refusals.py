@@ -1,6 +1,7 @@
 """Every protocol refuses to change a held lock by accident, and says which version it has."""
 
 import json
+import socket
 from contextlib import closing
 
 import pytest
@@ -88,6 +89,14 @@ def test_http_answers_409(web, held):
         web("POST", "/transaction", json.dumps({"steps": [{"do": "delete", "path": LOCK}]}).encode()),
     ]
     assert [(each.status, refusal(held).encode() in each.body) for each in answers] == [(409, True)] * len(answers)
+
+
+@pytest.mark.parametrize("line", ["ms {} 1 C1 I\r\nx", "ms {} 1\r\nx", "md {} I", "mg {} T1", "gat 1 {}"])
+def test_memcached_answers_with_an_error(server, held, line):
+    with socket.create_connection(("127.0.0.1", server.address(port="memcached").port)) as connection:
+        connection.sendall(f"{line.format(LOCK)}\r\n".encode())
+        with connection.makefile() as replies:
+            assert replies.readline().startswith(f"CLIENT_ERROR {refusal(held)}")
 
 
 @pytest.mark.usefixtures("held")

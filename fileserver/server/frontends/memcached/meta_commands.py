@@ -16,6 +16,7 @@ from fileserver.model.commands import EXPIRE_NOW, KEEP_EXPTIME, Cas, Delete, Ext
 from fileserver.model.content.contents import Content
 from fileserver.model.errors import Error, NotFound, WrongVersion
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, flags_of
+from fileserver.model.locks.lock_marks import is_held_lock, lock_held
 from fileserver.server.frontends.memcached import storing
 from fileserver.server.frontends.memcached.calls import ChangeCall, Immediate, Lookup, Outcome, Step, change
 from fileserver.server.frontends.memcached.classic_commands import Parse, ParseStorage, always
@@ -144,11 +145,13 @@ def _storing(
     def stored(version: int) -> Reply:
         return b"" if "q" in line.flags else line.reply(b"HD", _version_only(version))
 
-    def store_as_stale(files: Sequence[File | None], _: int) -> Step:
+    def store_as_stale(files: Sequence[File | None], _: int) -> Reply | Step:
         """Replace a file that is newer than the client's, but keep its expiry and its winner."""
         found = files[0]
         if found is None:
             return again()
+        if is_held_lock(line.name, found):  # The store would trust this version, but the client has named another.
+            return encode_error(lock_held(line.name, found.version))
         replacing = storing.replace_version(found.version)
         marked = flags | _STALE | flags_of(found.attributes) & _WON
         return _storing(line, replacing, KEEP_EXPTIME, marked, content, max_file_bytes)
