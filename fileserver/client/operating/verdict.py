@@ -78,9 +78,8 @@ def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -
     else:
         obstacles = [*reasons, *_differences(statuses), *_changing_members(members)]
     problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
-    warnings = [
-        each for each in dict.fromkeys([*reasons, *problems, *_uneven_ports(statuses)]) if each not in obstacles
-    ]
+    findings = [*_unrestricted_members(newest), *reasons, *problems, *_uneven_ports(statuses)]
+    warnings = [each for each in dict.fromkeys(findings) if each not in obstacles]
     kinds = {problem.kind for status in statuses.values() for problem in problems_of(status)}
     return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional, kinds)
 
@@ -104,6 +103,15 @@ def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:
                 f"{row.address} serves another cluster, so clients may use either. Name the servers of only one. "
                 "After `recover`, stop the servers of the old cluster, and move their directories away."
             )
+
+
+def _unrestricted_members(status: ServerStatus) -> Iterator[str]:
+    """Warn if an admin's token is enough to lift protection."""
+    if status.space.locked_rules and status.members_restricted is False:
+        yield (
+            "the members aren't restricted, so an admin of all files can add a server, and lift all protection as its "
+            "operator. Run `bin/fs members restrict`."
+        )
 
 
 def _uneven_ports(statuses: Mapping[int, ServerStatus]) -> Iterator[str]:

@@ -226,3 +226,14 @@ def test_a_domain_needs_port_443_on_all_servers_or_on_none() -> None:
     (warning,) = verdict(domain, domain, members={1: moved}).warnings
     assert "https://a.test doesn't lead to the S3 port of server 2" in warning
     assert not verdict(domain, domain, members={1: moved, 2: moved}).warnings
+
+
+@pytest.mark.parametrize(
+    ("locked_rules", "is_restricted", "warns"), [(1, False, True), (1, True, False), (0, False, False)]
+)
+def test_protection_without_restricted_members_is_a_warning(
+    locked_rules: int, is_restricted: bool, warns: bool
+) -> None:
+    found = verdict({"space": {"locked_rules": locked_rules}, "members_restricted": is_restricted})
+    assert not found.obstacles
+    assert any("`bin/fs members restrict`" in each for each in found.warnings) == warns
