@@ -9,7 +9,7 @@ quintet:
     quintet_admin_token: "{{ vault_admin_token }}"
     # quintet_options: --listen '*' # Further options for `init` and `join`; this one is for machines behind a NAT.
     # The playbook acts as the operator, so it can add machines despite `members restrict`.
-    quintet_members_restricted: true # Keeps a stolen admin token from adding a machine.
+    quintet_members_restricted: true # As in any new cluster. It keeps a stolen admin token from adding a machine.
     # quintet_port_443: s3 # Serves S3 on port 443 instead of 8380. With http, it replaces 8180.
     # Moving the port restarts one server at a time.
     quintet_buckets: [photos/, invoices/]

@@ -18,7 +18,7 @@
 #
 # A pod with an empty volume only waits, so it never founds a second cluster. If a volume was lost, or after you have
 # scaled up, run the join for that pod, with a token from any other. Before you scale down, remove the last pod's server
-# with `quintet-fs members remove`, and afterwards delete its volume. Check the health after each rollout.
+# with `quintet-fs members remove` in a pod, and then delete its volume. Check the health after each rollout.
 #
 # DNS can give the old address of a pod for about 30 seconds after the pod was replaced. If the join then says that a
 # server can't reach the pod, repeat the join.

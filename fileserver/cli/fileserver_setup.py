@@ -5,8 +5,10 @@ A running server imports this module too, so each command imports what only it n
 
 from __future__ import annotations
 
+import getpass
 import os
 import shlex
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -18,6 +20,7 @@ from click.core import ParameterSource
 
 from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail, warn
 from fileserver.cli.outcome import CHANGED_JSON, Outcome, reporting
+from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
 from fileserver.client.access.authority import fingerprint
 from fileserver.client.errors import BadRequestError
@@ -137,6 +140,9 @@ def init(
 
     It prints the admin's token, which can't be shown again, and a join token, which is valid for an hour. If the
     directory is already prepared, nothing changes.
+
+    The new cluster's members are restricted: only the operator can create further join tokens, with
+    sudo bin/fs members invite on a server's machine.
     """
     from fileserver.setup import addresses, founding, small_machines  # noqa: PLC0415
 
@@ -179,7 +185,7 @@ def _print_addresses(config: ClusterConfig, admin: str) -> None:
 
 
 @click.command()
-@click.argument("token_words", nargs=-1, metavar="TOKEN")
+@click.argument("token_words", nargs=-1, metavar="[TOKEN]")
 @click.option(
     "--token-file",
     metavar="FILE",
@@ -208,8 +214,10 @@ def join(
 ) -> None:
     """Prepare an additional server, using a join token from init or bin/fs members invite.
 
+    It asks for the token. In a script, use --token-file, because other users of this machine can see a TOKEN argument.
+
     The server becomes a voter once it is running and has caught up. If the directory is already prepared, nothing
-    changes, and the token is optional.
+    changes, and no token is needed.
 
     If all running members have moved their HTTP or S3 port, for example to 443, the new server uses that port too,
     unless --port differs from theirs.
@@ -218,7 +226,7 @@ def join(
 
     with reporting(as_json=as_json) as outcome, _setting_up(directory, listen, outcome, as_service=as_service):
         if config := prepared(directory):
-            if token_words or token_file is not None or os.environ.get(TOKEN_VARIABLE):
+            if _is_token_given(token_words, token_file):
                 token = _join_token(token_words, token_file)
                 if pin_of(_authority(config)) != token.pin:
                     advice = "move it away, or choose another --dir"
@@ -347,17 +355,36 @@ def _admin_token(file: str | None) -> str:
         raise SetupError(f"--admin-token-file: {error}") from error
 
 
+def _is_token_given(words: tuple[str, ...], file: str | None) -> bool:
+    return bool(words or file is not None or os.environ.get(TOKEN_VARIABLE))
+
+
 def _join_token(words: tuple[str, ...], file: str | None) -> JoinToken:
-    """Return the token from the command line, a file or the environment. Errors never quote it."""
+    """Return the token from the command line, a file, the environment or the terminal. Errors never quote it."""
     if words and file is not None:
         raise click.UsageError("pass either TOKEN or --token-file")
     if file not in (None, "-") and not os.path.lexists(file):  # The argument may be the token itself.
-        raise SetupError("--token-file: there is no such file; to pass the token itself, leave out the option's name")
+        raise SetupError("--token-file: there is no such file; leave out the option to be asked for the token")
     try:
-        text = bare_secret("".join(words)) or read_secret(file, "join-token")
+        if _is_token_given(words, file):
+            text = bare_secret("".join(words)) or read_secret(file, "join-token")
+        else:
+            text = _ask_for_join_token()
         if not text:
-            raise ValueError(f"the join token is missing from the command line, --token-file and {TOKEN_VARIABLE}")
+            raise ValueError("the join token is empty")
         return JoinToken.parse(text)
     except ValueError as error:
         advice = "copy the one that init printed, or get a new one with bin/fs members invite"
         raise SetupError(f"{error}; {advice}") from error
+
+
+def _ask_for_join_token() -> str:
+    if not is_terminal(sys.stdin):
+        raise SetupError(
+            "the join token is missing, and there is no terminal to ask on: use --token-file FILE, "
+            f"--token-file - for a pipe, or {TOKEN_VARIABLE}"
+        )
+    try:
+        return bare_secret(getpass.getpass("Join token: "))
+    except EOFError:
+        return ""

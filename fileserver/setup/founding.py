@@ -1,7 +1,7 @@
 """Prepare the first server of a cluster.
 
-Its data begins with a snapshot that has the admin. So the cluster is closed from its first instant, and no server has
-to be allowed to found a cluster from an empty directory.
+Its data begins with a snapshot that has the admin and restricts the members. So the cluster is closed from its first
+instant, and no server has to be allowed to found a cluster from an empty directory.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ import attrs
 from fileserver.client.access.users import token_setting
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.config.cluster import DEFAULT_CLUSTER_NAME
+from fileserver.model.access.admissions import Admissions
 from fileserver.model.access.join_tokens import VALID_SECONDS, JoinToken, Terms, pin_of
 from fileserver.model.access.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author
-from fileserver.model.commands import Proposal, RemoveUser, ReserveServerId, SetUser
+from fileserver.model.commands import Command, Proposal, RemoveUser, ReserveServerId, RestrictMembers, SetUser
 from fileserver.server.backend.machine import RELEASED, StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.certificates.authority import LASTING, Authority
@@ -77,13 +78,18 @@ def found(
             )
         authority = Authority.new(config.cluster, LASTING)
         write_settings(config, *authority.pem)
-        write_first_state(config, ADMIN_NAME, admin_token)
-    ticket = Terms(math.ceil(time.time()) + VALID_SECONDS, revocations=0).signed(authority.secret)
+        admissions = write_first_state(config, ADMIN_NAME, admin_token, restricts_members=True)
+    ticket = Terms(math.ceil(time.time()) + VALID_SECONDS, admissions.revocations).signed(authority.secret)
     return config, JoinToken(pin_of(authority.der), ticket, (server.client,))
 
 
-def write_first_state(config: ClusterConfig, admin_name: str, admin_token: str) -> None:
-    """Write the data of a new one-server cluster whose only user is the admin. Raises OSError and StorageError."""
+def write_first_state(
+    config: ClusterConfig, admin_name: str, admin_token: str, *, restricts_members: bool = False
+) -> Admissions:
+    """Write the data of a new one-server cluster whose only user is the admin. Raises OSError and StorageError.
+
+    Return what its join tokens have to match, since restricting the members counts as a revocation.
+    """
     (server,) = config.servers
     directory = data_directory(config)
     store = Store()
@@ -91,7 +97,13 @@ def write_first_state(config: ClusterConfig, admin_name: str, admin_token: str) 
     # The server may run in a different environment, such as systemd's. If that opts in, it raises the version itself.
     replica.upgrade(RELEASED)
     settings = b"%b \n%b" % (ADMIN, token_setting(admin_token))
-    commands = SetUser(admin_name.encode(), settings, exists=False), RemoveUser(ANYONE), ReserveServerId(1)
+    commands: list[Command] = [
+        SetUser(admin_name.encode(), settings, exists=False),
+        RemoveUser(ANYONE),
+        ReserveServerId(1),
+    ]
+    if restricts_members:
+        commands.append(RestrictMembers(is_restricted=True))
     proposals = [Proposal((each,), author=Author(OPERATOR, BY_SERVER)) for each in commands]
     results = store.apply(0, 0, BytesIO(encode_batch(proposals, RELEASED.number)))
     assert all(isinstance(each, int) for each in results), results
@@ -106,3 +118,4 @@ def write_first_state(config: ClusterConfig, admin_name: str, admin_token: str) 
     finally:
         storage.close()
     new_cluster.record(directory, new_cluster.NewCluster(store.files, store.version, replica.cluster_id, members))
+    return store.admissions

@@ -274,13 +274,17 @@ class World(ExitStack):
         require(result.status == 0, "the admin's command has failed")
         return result
 
-    def as_operator(self, cluster: DeployedCluster, *words: object) -> Result:
+    def as_operator(self, cluster: DeployedCluster, *words: object, into: Path | None = None) -> Result:
         """Run ``bin/fs`` on the machine of a running server, as its operator."""
         machine = next(each for each in cluster.machines if each.serves)
         options = "--servers", self.address_of(machine), "--ca", cluster.login().authority, "--user", "operator"
+        self.commands_run |= {" ".join(map(str, words[:length])) for length in (1, 2)}
         words = *options, "--timeout", PATIENCE_SECONDS, *words
-        self.note("plain_fs", *words)
-        return self.run("fs", *words)
+        self.note("plain_fs", *words, after=f"> {into}" if into else "")
+        result = self.run("fs", *words)
+        if into:
+            into.write_bytes(result.output)
+        return result
 
     def unlock(self, cluster: DeployedCluster) -> None:
         """Lift all protection in the example's folder, as the operator."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from unittest.mock import patch
 
 from fileserver.client import Client, ClientError, TlsFiles
 from tests.support import ports
@@ -32,6 +34,12 @@ class Machine:
         return invoke(
             "fileserver", command, "--dir", self.directory, "--host", "127.0.0.1", "--port", str(self.port), *others
         )
+
+    def operate(self, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+        """Run ``bin/fs`` on this machine, as its operator."""
+        with patch.dict(os.environ, QUINTET_DIR=str(self.directory)):
+            os.environ.pop("QUINTET_TOKEN", None)
+            return invoke("fs", "--user", "operator", "--timeout", "60", *arguments)
 
     def configure(self, **settings: object) -> None:
         file = self.directory / "cluster.json"
@@ -103,6 +111,6 @@ class Site(ExitStack):
         return invoke("fs", *options, *arguments)
 
     def invite(self, machine: Machine, *options: str) -> str:
-        done = self.fs(machine, "members", "invite", *options)
+        done = machine.operate("members", "invite", *options)
         assert done.returncode == 0, done.stderr
         return done.stdout.decode().split()[-1]

@@ -67,21 +67,26 @@ def on_terminal(columns: int, name: str, *arguments: str) -> subprocess.Complete
     return subprocess.CompletedProcess(command, done.returncode, shown, done.stderr)
 
 
-def typed(keys: bytes, name: str, *arguments: str) -> tuple[int, str]:
+def typed(keys: bytes, name: str, *arguments: str, prompt: bytes = b"") -> tuple[int, str]:
     """Run a program whose standard streams are a terminal at which these keys are pressed.
 
     Return its exit status and what the terminal shows. Keys that the program doesn't wait for make no difference.
+    A prompt for a secret discards earlier keys, so they are pressed only once the terminal shows ``prompt``.
     """
     ours, terminal = os.openpty()
     with open(ours, "r+b", buffering=0) as keyboard_and_screen:
         command = [sys.executable, "-m", "fileserver.cli", name, *arguments]
-        with Process(command, stdin=terminal, stdout=terminal, stderr=terminal) as process:
+        with Process(
+            command, stdin=terminal, stdout=terminal, stderr=terminal, start_new_session=bool(prompt)
+        ) as process:
             os.close(terminal)
             hurry = Timer(60, process.kill)  # It may wait for more keys.
             hurry.start()
-            keyboard_and_screen.write(keys)
             shown = b""
             with suppress(OSError):
+                while prompt not in shown and (chunk := keyboard_and_screen.read(65536)):
+                    shown += chunk
+                keyboard_and_screen.write(keys)
                 while chunk := keyboard_and_screen.read(65536):
                     shown += chunk
             status = process.wait()

@@ -4,6 +4,7 @@ import json
 import shutil
 import sys
 
+from tests.product import audit
 from tests.product.clusters import await_servers, eventually
 from tests.product.model import NAMES, File, Intent, require
 from tests.product.steps import step
@@ -25,9 +26,23 @@ def _new_machine(world):
     return world.main.machine(number)
 
 
-def _invite(world, user="admin"):
+def _operate(world, *words, into=None):
+    """Run ``members`` as the operator, since ``init`` has restricted it."""
+    event, before = audit.event_of(("members", *words)), audit.changes(world.main)
+    result = world.as_operator(world.main, "members", *words, into=into)
+    require(not result.status, "the operator's command has failed")
+    if event and "--off" not in words and not world.main.model.lacks_room:
+        audit.check_recorded(world.main, event, before)
+
+
+def _invite(world, user=None):
+    """Return the file with a new join token of this user, or of the operator."""
     file = world.directory / f"invitation-{world.number()}"
-    require(not world.fs("members", "invite", on=world.main, user=user, into=file).status, "there is no invitation")
+    if user is None:
+        _operate(world, "invite", into=file)
+    else:
+        result = world.fs("members", "invite", on=world.main, user=user, into=file)
+        require(not result.status, "there is no invitation")
     return file
 
 
@@ -63,7 +78,7 @@ def join(world, replaced):
 def remove_member(world, place):
     assume(len(world.main.machines) > 1)
     _begin(world)
-    world.manage("members", "remove", world.id_of(member(world, place)), on=world.main)
+    _operate(world, "remove", world.id_of(member(world, place)))
     _retire(world, member(world, place))
 
 
@@ -72,32 +87,29 @@ def call_off_replacement(world, place):
     """Announce a server that never starts, and remove it as the manual says."""
     _begin(world)
     address = world.address_of(_new_machine(world))
-    world.manage("members", "replace", world.id_of(member(world, place)), address, on=world.main)
+    _operate(world, "replace", world.id_of(member(world, place)), address)
     members = map(json.loads, world.manage("members", "--json", on=world.main).output.splitlines())
-    world.manage("members", "remove", next(it["id"] for it in members if it["client"] == address), on=world.main)
+    _operate(world, "remove", next(it["id"] for it in members if it["client"] == address))
     await_servers(world.main.machines)
 
 
-def _restrict_for_a_while(world):
-    main = world.main
-    world.manage("members", "restrict", on=main)
+def _require_restriction(world):
     for words in (("invite",), ("restrict", "--off")):
-        require(world.fs("members", *words, on=main, user="admin").status, "an admin gets past the restriction")
-    require(
-        not world.as_operator(main, "members", "restrict", "--off").status, "the operator can't lift the restriction"
-    )
+        require(world.fs("members", *words, on=world.main, user="admin").status, "an admin gets past the restriction")
 
 
 @step("members restrict", is_costly=True, ending=("revoke", "restrict", "demote", "token", "secrets"))
 def join_with_ended_invitation(world, ending):
     _begin(world)
     main, machine = world.main, _new_machine(world)
+    _require_restriction(world)
+    _operate(world, "restrict", "--off")
     world.manage("users", "change", "anna", "--admin", "", on=main)
     invitation = _invite(world, "anna")
     if ending == "revoke":
         world.manage("members", "invite", "--revoke", on=main)
     elif ending == "restrict":
-        _restrict_for_a_while(world)
+        world.manage("members", "restrict", on=main)
     elif ending == "token":
         world.manage("users", "token", "anna", on=main, into=main.directory / "anna.token")
     elif ending == "secrets":
@@ -107,6 +119,9 @@ def join_with_ended_invitation(world, ending):
         world.manage("users", "change", "anna", "--read", "elsewhere/", on=main)
         world.manage("users", "change", "anna", "--admin", "", on=main)
     require(_join(world, machine, invitation).status, "a machine has joined with an invitation that has ended")
+    if ending != "restrict":  # Doing this earlier would revoke the invitation, whatever the ending has done.
+        world.manage("members", "restrict", on=main)
+    _require_restriction(world)
     world.manage("users", "change", "anna", "--read", "elsewhere/", on=main)
     main.model.permissions.pop("anna", None)
 

@@ -24,7 +24,7 @@ from tests.support.deployment.machines import (
     voters,
 )
 from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
-from tests.support.deployment.manual import OPERATOR, blocks
+from tests.support.deployment.manual import OPERATOR, blocks, with_token
 from tests.support.public_clients import NAME, PublicCa, Visitor
 from tests.support.systemd_machines import ROOT, Machine, until
 
@@ -189,7 +189,7 @@ def test_two_names_survive_renewals_a_stopped_server_and_a_lost_machine(
 
     invitation = first.run(guide("Growing to three")).split()[-1]
     for machine in (second, third):
-        machine.run(blocks("one-server.md", "Growing to three")[1].splitlines()[1].replace("TOKEN", invitation))
+        machine.run(with_token(blocks("one-server.md", "Growing to three")[1].splitlines()[1], invitation))
     assert "error" not in first.run(renew_now)
     check_names(acme, first, [first, second, third], token)
     assert first.run(f"{OPERATOR} share shop/a").startswith(f"https://{SECOND_NAME}/shop/a?")
@@ -202,7 +202,7 @@ def test_two_names_survive_renewals_a_stopped_server_and_a_lost_machine(
 
     first.kill()
     invitation = second.run(guide("Growing to three")).split()[-1]
-    spare.run(guide("Replacing a machine").splitlines()[1].replace("TOKEN", invitation))
+    spare.run(with_token(guide("Replacing a machine").splitlines()[1], invitation))
     assert voters(spare) == [2, 3, 4]
     for name in (NAME, SECOND_NAME):
         assert acme.curl(spare, f"https://{name}:443/shop/a").startswith("draft")

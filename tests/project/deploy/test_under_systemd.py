@@ -29,7 +29,7 @@ from tests.support.deployment.machines import (
 )
 from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
 from tests.support.deployment.manifests import header_lines
-from tests.support.deployment.manual import BACKUP, MOUNT, OPERATOR, blocks, manual
+from tests.support.deployment.manual import BACKUP, MOUNT, OPERATOR, blocks, manual, with_token
 from tests.support.processes import Process
 from tests.support.systemd_machines import ENVIRONMENT, PYTHON_VERSION, ROOT, Machine, download, sh, until
 
@@ -70,9 +70,7 @@ def permissions(machine: Machine) -> list[list[str]]:
 
 
 def join(machine: Machine, token: str, options: str = "") -> None:
-    assert HEALTHY in machine.run(
-        f"{manual('quintet-fileserver join TOKEN --service')} {options}".replace("TOKEN", token)
-    )
+    assert HEALTHY in machine.run(with_token(f"{manual('quintet-fileserver join --service')} {options}", token))
     status = json.loads(machine.run("cat /var/lib/quintet/cluster.json"))["servers"][0]
     assert status["id"] in voters(machine)
 
@@ -275,7 +273,7 @@ def test_ten_commands_make_a_cluster_whose_jobs_outlive_all_its_servers(make_mac
     for machine in (second, third):
         type_in(
             machine,
-            manual("sudo quintet-fileserver join TOKEN --service").replace("TOKEN", printed("join token", output)),
+            with_token(manual("sudo quintet-fileserver join --service"), printed("join token", output)),
         )
     login = f"QUINTET_TOKEN={admin_token} {printed('on your own machine', output)}"
     type_in(third, login)
@@ -694,7 +692,7 @@ def test_a_rolled_back_machine_is_replaced(make_machines: MakeMachines) -> None:
     third.shut_down()
     third.start(with_address=False)
     moving, joining, _ = blocks("bad-day.md", "Rolling back a VM")
-    joining = joining.replace("TOKEN", first.run("sudo quintet-fs members invite").split()[-1])
+    joining = with_token(joining, first.run("sudo quintet-fs members invite").split()[-1])
     assert "still contains the data of server 3" in refusal(third, joining)
     third.run(moving)
     third.add_address()

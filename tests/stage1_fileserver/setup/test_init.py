@@ -18,7 +18,7 @@ from fileserver.model.access.join_tokens import JoinToken
 from fileserver.setup import founding
 from tests.support.prepared_servers import Site
 from tests.support.processes import Process
-from tests.support.programs import invoke, one_line
+from tests.support.programs import invoke, one_line, typed
 
 
 @pytest.fixture
@@ -136,6 +136,33 @@ def test_a_token_in_the_place_of_its_file_is_not_quoted(machine):
     token = JoinToken(bytes(16), bytes(36), (Address.parse(machine.address),)).text()
     why = one_line(machine.prepare("join", "--token-file", token))
     assert ("no such file" in why, token in why) == (True, False)
+
+
+def join_on_a_terminal(machine, keys):
+    """Press keys once ``join`` has asked. Return its exit status, and what the terminal shows after the prompt."""
+    options = "--dir", str(machine.directory), "--host", "127.0.0.1", "--port", str(machine.port)
+    status, shown = typed(keys, "fileserver", "join", *options, prompt=b"Join token: ")
+    return status, shown.removeprefix("Join token: ").strip()
+
+
+@pytest.mark.parametrize(("keys", "why"), [(b"\n", "is empty"), (b"\x04", "is empty"), (b"quintet1a\n", "incomplete")])
+def test_a_wrong_answer_to_the_prompt_leaves_nothing(machine, keys, why):
+    status, shown = join_on_a_terminal(machine, keys)
+    assert (status, why in shown, "quintet1a" in shown, machine.directory.exists()) == (2, True, False, False)
+
+
+@pytest.mark.full
+def test_join_asks_for_the_token_until_the_directory_is_prepared(site):
+    site.found().start()
+    status, shown = join_on_a_terminal(site.machines[1], f" {site.join_token} \n".encode())
+    assert (status, shown.startswith("joined as server 2"), site.join_token in shown) == (0, True, False)
+    status, shown = join_on_a_terminal(site.machines[1], b"")
+    assert (status, "is prepared already" in shown) == (0, True)
+
+
+def test_join_does_not_wait_for_a_token_in_a_script(machine):
+    done = machine.prepare("join")
+    assert (done.returncode, "use --token-file" in one_line(done), machine.directory.exists()) == (2, True, False)
 
 
 def test_errors_name_the_installed_program_and_leave_paths_alone(machine, tmp_path, monkeypatch):

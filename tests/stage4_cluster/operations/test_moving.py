@@ -114,7 +114,7 @@ def test_a_running_job_adopts_the_login_that_replaces_its_old_addresses(tmp_path
             until(lambda: {*map(str, login_file.load().members)} == {first.address, newcomer.address}, 60)
             with monkeypatch.context() as elsewhere:
                 elsewhere.setenv("XDG_CONFIG_HOME", str(tmp_path / "elsewhere"))
-                assert site.fs(first, "members", "remove", str(server_id)).returncode == 0
+                assert first.operate("members", "remove", str(server_id)).returncode == 0
             until(lambda: [*map(str, login_file.load().members)] == [first.address], 60)
 
         log_in()

@@ -24,7 +24,8 @@ NAME = "shop/prices.json"
 def procedure():
     """Return the commands that follow the replacement of the authority, which differs without ``init``."""
     section = (ROOT / "docs/setup.md").read_text().split("## After a machine was stolen")[1].split("\n## ")[0]
-    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[-1].splitlines()
+    lines = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[-2:]).splitlines()
+    return [line.removeprefix("sudo ") for line in lines]
 
 
 def working_keys(aged, server, user, keys):
@@ -92,8 +93,8 @@ async def test_nothing_in_a_stolen_directory_or_an_old_backup_works_afterwards(a
     aged.tls = ssl.create_default_context(cafile=aged.certificates / "ca.pem")
     await aged.start(*REMAINING)
     done = [aged.run(UPGRADED, line.removeprefix("quintet-").replace(" admin", " root")) for line in procedure()]
-    assert [each.returncode for each in done] == [0] * 5, done
-    aged.token = done[1].stdout.strip()
+    assert [each.returncode for each in done] == [0] * 6, done
+    aged.token = done[2].stdout.strip()
     assert "can pose as a server" in done[0].stderr
 
     assert not any(working_keys(aged, server, user, keys) for server in REMAINING for user in ("anna", "root"))

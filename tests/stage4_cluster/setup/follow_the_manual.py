@@ -27,6 +27,7 @@ from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.mounts import until
 
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("setup.md", "security.md"))
+JOIN = "sudo quintet-fileserver join --service"
 LIFETIME_SECONDS = 30
 PATIENCE_SECONDS = 90
 
@@ -73,8 +74,12 @@ class Machine:
         self.server.kill()
         self.server.wait()
 
-    def join(self, token: str, line: str = "sudo quintet-fileserver join TOKEN --service") -> None:
-        self.run(line, {"TOKEN": token})
+    def try_to_join(self, token: str, line: str = JOIN, status: int = 0) -> str:
+        (self.home / "invitation").write_text(token)
+        return self.run(line, {" join": " join --token-file invitation"}, status)
+
+    def join(self, token: str, line: str = JOIN) -> None:
+        self.try_to_join(token, line)
         self.start()
 
     def expiry(self, authority: Path, port: int) -> float:
@@ -100,7 +105,7 @@ def fail_to_join(first: Machine, second: Machine, token: str) -> None:
     )
     for machine, command, why in troubles:
         machine.ip(command.format("add"))
-        (said,) = second.run("sudo quintet-fileserver join TOKEN --service", {"TOKEN": token}, status=2).splitlines()
+        (said,) = second.try_to_join(token, status=2).splitlines()
         assert why in said, said
         assert not second.directory.exists()
         machine.ip(command.format("del"))
@@ -160,8 +165,9 @@ def main(place: Path) -> None:
 
     authority = Path(shutil.copy(first.directory / "ca.pem", place))
     first.kill()
-    token = laptop.run("quintet-fs members invite").split()[-1]
-    machines[2].join(token, "sudo quintet-fileserver join TOKEN --replace 1 --service")
+    assert "on a server's machine" in laptop.run("quintet-fs members invite", status=2)
+    token = machines[0].run("sudo quintet-fs members invite").split()[-1]
+    machines[2].join(token, "sudo quintet-fileserver join --replace 1 --service")
     wait_for_voters(laptop, 2, 3, 4)
     sys.stdout.write("the first is replaced\n")
 
@@ -194,7 +200,8 @@ def main(place: Path) -> None:
     stolen.run(
         "quintet-fs health", {"health": "--user operator --servers 10.0.0.6:8080 --timeout 2 read conf/secret"}, 4
     )
-    laptop.run("quintet-fs members remove 3", {"3": "6"})
+    remaining[0].run("sudo quintet-fs members remove 3", {"3": "6"})
+    remaining[0].run("sudo quintet-fs members restrict")
     laptop.run("quintet-fs users revoke --all")
     wait_for_voters(laptop, 2, 3, 4, 5)
     sys.stdout.write("a stolen machine is locked out\n")

@@ -32,10 +32,11 @@ def site(tmp_path):
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
-    """A running cluster of one server, which the tests leave as it is."""
+    """A running cluster of one server, whose admins may invite. The tests leave it as it is."""
     with Site(tmp_path_factory.mktemp("single")) as site:
         site.found()
         site.machines[0].start()
+        assert site.machines[0].operate("members", "restrict", "--off").returncode == 0
         yield site
 
 
@@ -132,7 +133,7 @@ def test_revoking_a_user_ends_only_that_users_join_tokens(single):
     first = single.machines[0]
     with single.admin(first) as admin:
         with Client([first.address], tls=single.tls, auth=("dora", admin.users.add("dora", admin=[""]))) as dora:
-            earlier, admins = run(dora.session.call(Invite(60))).values["token"], single.invite(first)
+            earlier, admins = (run(each.session.call(Invite(60))).values["token"] for each in (dora, admin))
             assert single.fs(first, "users", "revoke", "dora").returncode == 0
             later = run(dora.session.call(Invite(60))).values["token"]
         assert "has since lost a secret" in refusal(single, earlier)
@@ -227,7 +228,7 @@ def test_machines_join_at_once_and_one_that_never_starts_delays_nobody(site, mon
     assert join(by_id[2]) == 2
     assert site.fs(first, "members", "invite", "--revoke").returncode == 0
     assert join(by_id[3]) == 3
-    assert site.fs(first, "members", "remove", "2").returncode == 0
+    assert first.operate("members", "remove", "2").returncode == 0
     first.wait_for_voters(1, 3, 4)
     assert "isn't a member of the token's cluster" in one_line(by_id[2].prepare("join", site.invite(first)))
 
@@ -263,7 +264,7 @@ def test_a_bad_week(site):
     until(lambda: site.fs(second, "health").returncode == 0, PATIENCE_SECONDS)
 
     # The id of a removed server isn't used again.
-    assert site.fs(second, "members", "remove", "4").returncode == 0
+    assert second.operate("members", "remove", "4").returncode == 0
     assert fourth.process.wait(PATIENCE_SECONDS) == 0
     token = site.invite(third)
     assert "was removed from its cluster" in one_line(fourth.prepare("join", token))
@@ -287,7 +288,7 @@ def test_a_cluster_that_was_configured_by_hand_has_no_tokens(site):
     del config["authority_key"]
     (first.directory / "cluster.json").write_text(json.dumps(config))
     first.start()
-    assert "add servers to this one with members add" in one_line(site.fs(first, "members", "invite"))
+    assert "add servers to this one with members add" in one_line(first.operate("members", "invite"))
 
 
 @pytest.mark.slow
@@ -303,6 +304,7 @@ def test_machines_join_again_after_a_lost_majority(site):
     assert "use bin/fileserver join there" in invoke("fileserver", "recover", second.directory, "--yes").stdout.decode()
     second.start()
     token = site.invite(second)
+    assert second.status()["members_restricted"]
     assert "isn't a member of the token's cluster" in one_line(first.prepare("join", token))
     shutil.rmtree(first.directory)
     assert first.prepare("join", token).returncode == 0

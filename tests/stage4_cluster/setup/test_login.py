@@ -48,7 +48,7 @@ def test_a_login_verifies_the_authority_and_outlives_the_first_machine(
         assert invoke("fs", "read", "a").stdout == b"1"
         assert [*map(str, login_file.load().servers)] == [first.address, second.address]
         site.tls.ca.unlink()
-        assert invoke("fs", "--timeout", "60", "members", "remove", "1").returncode == 0
+        assert second.operate("members", "remove", "1").returncode == 0
         first.kill()
         assert invoke("fs", "--timeout", "60", "read", "a").stdout == b"1"
         assert [*map(str, login_file.load().servers)] == [second.address]
@@ -71,10 +71,9 @@ def test_the_login_of_a_job_follows_the_members_between_its_runs(
         until(lambda: len(login_file.load().servers) == 2, PATIENCE_SECONDS)
         second.start()
         first.wait_for_voters(1, 2)
-        options = "--servers", f"{first.address},{second.address}", "--ca", site.tls.ca, "--user", "admin"
         with monkeypatch.context() as elsewhere:
             elsewhere.setenv("XDG_CONFIG_HOME", str(tmp_path / "elsewhere"))
-            assert invoke("fs", *options, "--timeout", "60", "members", "remove", "1").returncode == 0
+            assert second.operate("members", "remove", "1").returncode == 0
         first.kill()
         until(lambda: [*map(str, login_file.load().servers)] == [second.address], PATIENCE_SECONDS)
         assert "use TLS" not in (first.directory / "server-1/server.log").read_text()

@@ -30,15 +30,39 @@ def log_in(site):
     assert done.returncode == 0, done.stderr
 
 
+def lift_restriction(machine):
+    assert machine.operate("members", "restrict", "--off").stdout.startswith(b"changed: admins of all files")
+
+
+def test_init_restricts_the_members_and_prints_a_valid_token(site):
+    first, second = site.machines[:2]
+    assert first.status()["members_restricted"] is True
+    assert "on a server's machine" in one_line(site.fs(first, "members", "invite"))
+    assert site.fs(first, "members", "restrict").stdout.startswith(b"unchanged")
+    assert second.prepare("join", site.join_token).returncode == 0
+
+
+def test_repeating_init_does_not_restrict_the_members(site):
+    first = site.machines[0]
+    lift_restriction(first)
+    assert json.loads(first.prepare("init", "--json").stdout)["changed"] is False
+    assert first.status()["members_restricted"] is False
+
+
 def test_an_admin_cannot_admit_a_machine(site):
     first, second = site.machines[:2]
-    admins_token = site.invite(first)
+    lift_restriction(first)
+    admins_token = site.fs(first, "members", "invite").stdout.decode().split()[-1]
+    assert b"members restrict" not in site.fs(first, "health").stdout
     assert first.status()["members_restricted"] is False
     assert "members restrict" in one_line(site.fs(first, "keep", "vault/", "--days", "1", "--lock"))
+    health = site.fs(first, "health")
+    assert (health.returncode, b"bin/fs members restrict" in health.stdout) == (0, True)
 
     assert site.fs(first, "members", "restrict").stdout.startswith(b"changed: only the operator")
     assert first.status()["members_restricted"] is True
     assert site.fs(first, "keep", "vault/", "--days", "1", "--lock").stderr == b""
+    assert b"members restrict" not in site.fs(first, "health").stdout
     for token in (site.join_token, admins_token):
         assert "was revoked" in one_line(second.prepare("join", token))
 
@@ -64,7 +88,6 @@ def test_an_admin_cannot_admit_a_machine(site):
 def test_on_a_servers_machine_the_operator_takes_the_place_of_the_login(site, monkeypatch):
     first, second = site.machines[:2]
     log_in(site)
-    assert invoke("fs", "members", "restrict").returncode == 0
     assert "on a server's machine" in one_line(invoke("fs", "members", "invite"))
 
     monkeypatch.setenv("QUINTET_DIR", str(first.directory))
@@ -86,16 +109,28 @@ def test_on_a_servers_machine_the_operator_takes_the_place_of_the_login(site, mo
     until(lambda: "members unrestricted" in audit_log.read_text(), PATIENCE_SECONDS)
     lines = map(json.loads, audit_log.read_text().splitlines())
     events = [(line["event"], line["user"]) for line in lines if line["event"].endswith("restricted")]
-    assert events == [("members restricted", "admin"), ("members unrestricted", "operator")]
+    assert events == [("members unrestricted", "operator")]
 
 
-def test_a_restore_brings_the_restriction_back(site, tmp_path):
-    assert site.fs(site.machines[0], "members", "restrict").returncode == 0
+def test_a_restore_into_a_new_cluster_keeps_its_restriction_and_its_join_token(site, tmp_path):
+    lift_restriction(site.machines[0])
     assert site.fs(site.machines[0], "backup", str(tmp_path / "backup")).returncode == 0
     (tmp_path / "new").mkdir()
     with Site(tmp_path / "new") as new:
         first = new.found()
         first.start()
+        assert first.operate("restore", str(tmp_path / "backup")).returncode == 0
+        assert first.status()["members_restricted"] is True
+        assert new.machines[1].prepare("join", new.join_token).returncode == 0
+
+
+def test_a_restore_brings_the_restriction_back(site, tmp_path):
+    assert site.fs(site.machines[0], "backup", str(tmp_path / "backup")).returncode == 0
+    (tmp_path / "new").mkdir()
+    with Site(tmp_path / "new") as new:
+        first = new.found()
+        first.start()
+        lift_restriction(first)
         assert b"members invite" in new.fs(first, "restore", str(tmp_path / "backup")).stderr
         assert first.status()["members_restricted"] is True
         assert "was revoked" in one_line(new.machines[1].prepare("join", new.join_token))

@@ -18,6 +18,12 @@ def manual(line: str) -> str:
     return line
 
 
+def with_token(line: str, token: str) -> str:
+    """Return a line with the manual's ``join``, changed for a shell that has no terminal to ask on."""
+    assert "quintet-fileserver join" in line, line
+    return line.replace("quintet-fileserver join", f"quintet-fileserver join --token-file - <<<{token}")
+
+
 def blocks(page: str, heading: str) -> list[str]:
     """Return the shell examples in a section of the manual."""
     section = (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]

@@ -211,9 +211,10 @@ def replace(cluster: ClusterAccess, pairs: Sequence[str]) -> None:
 @click.option("--revoke", is_flag=True, help="Revoke all existing join tokens instead of creating one.")
 @click.pass_obj
 def invite(cluster: ClusterAccess, seconds: int, revoke: bool) -> None:
-    """Print a join token for new machines: bin/fileserver join TOKEN.
+    """Print a join token for new machines, which bin/fileserver join asks for.
 
-    The token grants access to all files, so keep it secret. This works only for clusters created by init.
+    The token grants access to all files, so keep it secret. This works only for clusters created by init. While the
+    members are restricted, run it with sudo on a server's machine.
     """
     with _as_member_admin(cluster) as client:
         if revoke:
@@ -230,7 +231,9 @@ def invite(cluster: ClusterAccess, seconds: int, revoke: bool) -> None:
 def restrict(cluster: ClusterAccess, is_off: bool, as_json: bool) -> None:
     """Allow only the operator to create join tokens and change the members.
 
-    Without this, an admin of all files can add a machine of their own, and lift all protection as its operator.
+    A cluster that init creates starts like this. Otherwise, an admin of all files can add a machine of their own, and
+    lift all protection as its operator.
+
     Existing join tokens are revoked. Afterwards, run members with sudo on a server's machine, where it acts as the
     operator.
     """
@@ -363,6 +366,6 @@ def _wait(cluster: ClusterAccess, client: Client, members_wanted: set[int]) -> N
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id].client}: {command}", err=True)
     click.echo('set "new_cluster": false in every cluster.json', err=True)
-    join = as_typed("bin/fileserver join TOKEN")
+    join = as_typed("bin/fileserver join")
     invitation = as_typed("bin/fs members invite")
     click.echo(f"if the cluster was made by init, run {join} there instead, with a token from {invitation}", err=True)

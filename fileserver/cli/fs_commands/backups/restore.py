@@ -237,7 +237,7 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
     elif users and restored.dump_format < WITH_OMITTED_KEYS and not any(user.key for user in users):
         warn(f"to do: the backup has no S3 keys, which only --with-keys saves: if any user had one, {set_key}")
     if restored.settings.members_restricted:
-        warn("the members are restricted again: for a join token, run bin/fs members invite on a server's machine")
+        warn("the members are restricted: for a join token, run sudo bin/fs members invite on a server's machine")
     if uses_tls:
         warn("to do: backups don't contain the CA: if this cluster has a new one, give its ca.pem to all clients")
     warn("to do: backups don't contain cluster.json: repeat your changes on each server, such as a move to port 443")
