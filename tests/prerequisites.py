@@ -77,6 +77,7 @@ BUNDLES: Final = {
         ["typescript@7.1.2", "axe-core@4.14.1", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
         {"PATH": "node_modules/.bin", "NODE_PATH": "node_modules"},
     ),
+    "esbuild": Bundle(_from_npm, ["esbuild@0.28.2"], {"PATH": "node_modules/.bin"}),
     "companion": Bundle(_from_npm, ["@uppy/companion@6.2.2"], {"NODE_PATH": "node_modules"}),
 }
 

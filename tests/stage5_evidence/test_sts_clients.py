@@ -15,6 +15,7 @@ from fileserver.testing import cluster
 from tests.support.clusters import ROOT
 from tests.support.markers import needs
 from tests.support.s3.scripts import script_runner
+from tests.support.s3_clients import temporary_key
 
 CLIENTS = Path(__file__).with_name("sts_clients")
 LIBRARIES_PYTHON = os.environ.get("S3_LIBRARIES_PYTHON", "")
@@ -121,6 +122,25 @@ def test_the_ci_job_of_the_manual(run, files, tmp_path):
     assert contents(files, "builds/1207/") == {"app.tar.gz": bytes(9 << 20)}
     assert "s3:PutObject on arn:aws:s3:::builds/1208/" in run("(" + job.replace("1207", "1208") + ") || true")
     assert not files.list("builds/1208/")
+
+
+@needs("rclone")
+def test_the_ci_job_of_the_manual_with_rclone(run, files, endpoints, servers, tmp_path):
+    policy = re.search(r"(?s)policy='(.*?)'", (ROOT / "docs" / "temporary-keys.md").read_text())[1]
+    port = servers.address(1, "s3").port
+    key = temporary_key(port, "anna", files.users.new_key("anna"), json.loads(policy), servers.tls.ca)
+    (tmp_path / "app.tar.gz").write_bytes(bytes(9 << 20))
+    run(f"""
+export AWS_ACCESS_KEY_ID={key["AccessKeyId"]} AWS_SECRET_ACCESS_KEY={key["SecretAccessKey"]}
+export AWS_SESSION_TOKEN={key["SessionToken"]}
+unset AWS_CA_BUNDLE
+export RCLONE_CONFIG_Q_TYPE=s3 RCLONE_CONFIG_Q_PROVIDER=Other RCLONE_CONFIG_Q_ENV_AUTH=true
+export RCLONE_CONFIG_Q_ENDPOINT={endpoints["s3"]} RCLONE_RETRIES=1
+rclone copy --s3-upload-cutoff 5M app.tar.gz q:builds/1207/
+mkdir site; echo hello >site/index; rclone sync site q:builds/1207/site
+! rclone copy site/index q:builds/1208/
+""")
+    assert contents(files, "builds/") == {"": b"", "1207/app.tar.gz": bytes(9 << 20), "1207/site/index": b"hello\n"}
 
 
 @needs("aws")

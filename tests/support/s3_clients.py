@@ -18,10 +18,15 @@ def s3_client(port: int, user: str, key: str, authority: Path | None = None) -> 
     return _client("s3", port, authority, user, key)
 
 
+def temporary_key(port: int, user: str, key: str, policy: object, authority: Path | None = None) -> Any:
+    """Return the credentials of a temporary key that a user has requested."""
+    with _client("sts", port, authority, user, key) as sts:
+        return sts.get_federation_token(Name="test", Policy=json.dumps(policy))["Credentials"]
+
+
 def temporary_s3_client(port: int, user: str, key: str, policy: object, authority: Path | None = None) -> closing[Any]:
     """Return a client like `s3_client`, but with a temporary key that the user has requested."""
-    with _client("sts", port, authority, user, key) as sts:
-        issued = sts.get_federation_token(Name="test", Policy=json.dumps(policy))["Credentials"]
+    issued = temporary_key(port, user, key, policy, authority)
     return _client("s3", port, authority, issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"])
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from fileserver.gateway.s3.amazon_actions import AMAZON_ACTIONS
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.policies import parse_json
 
@@ -23,6 +24,20 @@ _PREFIX_KEY: Final = "s3:prefix"
 _ESCAPES: Final = {"${*}": "*", "${?}": "?", "${$}": "$"}
 _split_into_symbols: Final = re.compile(r"\$\{[^}]*\}|.", re.DOTALL).findall
 _has_special_character: Final = re.compile(r"[*?$]").search
+_is_action: Final = re.compile(r"\*|[A-Za-z0-9*?-]+:[A-Za-z0-9*?]+").fullmatch
+_is_s3_arn: Final = re.compile(rf"{ARN}[^\s/:][^/:]*(/.*)?(?<!\s)", re.DOTALL).fullmatch
+_match_other_arn: Final = re.compile(r"arn:[^:]+:(?!s3:)(?P<service>[a-z0-9-]+):").match
+_PLAIN_FORMS: Final = {
+    "s3:deleteobjectversion": "s3:deleteobject",
+    "s3:deleteobjectversiontagging": "s3:deleteobjecttagging",
+    "s3:getobjectversion": "s3:getobject",
+    "s3:getobjectversionattributes": "s3:getobjectattributes",
+    "s3:getobjectversiontagging": "s3:getobjecttagging",
+    "s3:listbucketversions": "s3:listbucket",
+    "s3:putobjectversiontagging": "s3:putobjecttagging",
+}
+"""By the action for versions. The current object is a version too, so a Deny of the plain form must cover both."""
+_UNUSUAL_CHARACTER: Final = "\0"
 
 _Pattern = Callable[[str], object]
 """Returns something true if a text matches."""
@@ -35,11 +50,18 @@ class _Statement(NamedTuple):
     resources: _Patterns
     conditions: tuple[_Patterns, ...]
     """A listing's prefix has to match one pattern of each."""
+    arns: tuple[str, ...]
+    """The text of `resources`."""
 
     def covers(self, action: str, resource: str, prefix: str | None) -> bool:
-        if not (_matches(self.actions, action) and _matches(self.resources, resource)):
+        if not (self._covers_action(action) and _matches(self.resources, resource)):
             return False
         return all(prefix is not None and _matches(each, prefix) for each in self.conditions)
+
+    def _covers_action(self, action: str) -> bool:
+        if _matches(self.actions, action):
+            return True
+        return not self.allows and action in _PLAIN_FORMS and _matches(self.actions, _PLAIN_FORMS[action])
 
 
 class SessionPolicy(NamedTuple):
@@ -52,6 +74,21 @@ class SessionPolicy(NamedTuple):
         action = action.lower()
         effects = {each.allows for each in self.statements if each.covers(action, resource, prefix)}
         return effects == {True}
+
+    def allows_in(self, action: str, bucket: str) -> bool:
+        """Return whether an action is allowed on some object of a bucket. This tries one for each allowed ARN."""
+        folder = f"{ARN}{bucket}/"
+        keys = {_example_key(arn, folder) for each in self.statements if each.allows for arn in each.arns}
+        return any(self.allows(action, folder + key) for key in keys if key)
+
+
+def _example_key(arn: str, folder: str) -> str:
+    """Return a key in a folder that matches a pattern, if any does. A narrower Deny is unlikely to match it."""
+    symbols = _split_into_symbols(arn)
+    # The first star can cover the rest of the folder's name.
+    start = min(symbols.index("*"), len(folder)) if "*" in symbols else len(folder)
+    examples = {"*": _UNUSUAL_CHARACTER, "?": _UNUSUAL_CHARACTER, **_ESCAPES}
+    return "".join(examples.get(symbol, symbol) for symbol in symbols[start:])
 
 
 @lru_cache(maxsize=128)  # Every request brings its key's policy.
@@ -77,8 +114,13 @@ def _parse_statement(found: object) -> _Statement | None:
     """Return None for a statement that is only about other services."""
     if not isinstance(found, dict):
         raise _refusal("Each Statement must be an object")
-    if "Action" in found and all(map(_is_of_other_service, _strings("Action", found["Action"]))):
-        return None
+    if "Action" in found:
+        actions = _strings("Action", found["Action"])
+        if found.get("Effect") != "Allow":  # This comes first, because a typo can look like another service.
+            for action in actions:
+                _check_denied_action(action)
+        if all(map(_is_of_other_service, actions)):
+            return None
     _refuse_other_elements(found, _ELEMENTS)
     if found.get("Effect") not in ("Allow", "Deny"):
         raise _refusal("The Effect of a Statement must be Allow or Deny")
@@ -87,12 +129,39 @@ def _parse_statement(found: object) -> _Statement | None:
     for resource in resources:
         if resource != "*" and not resource.startswith("arn:"):
             raise _refusal(f"The Resource {_shown(resource)} must be * or an ARN, such as {ARN}bucket/folder/*")
+        if found["Effect"] == "Deny":
+            _check_denied_resource(resource, actions)
+    arns = tuple(filter(None, map(_as_s3_arn, resources)))
     return _Statement(
         allows=found["Effect"] == "Allow",
         actions=tuple(_compile(each.lower()) for each in actions),
-        resources=tuple(filter(None, map(_compile_resource, resources))),
+        resources=tuple(map(_compile, arns)),
         conditions=_parse_conditions(found.get("Condition", {})),
+        arns=arns,
     )
+
+
+def _check_denied_action(action: str) -> None:
+    """Refuse an action that matches nothing. In an Allow that is harmless, but in a Deny it grants too much."""
+    if not _is_action(action):
+        raise _refusal(f"The Action {_shown(action)} of a Deny is malformed: write one per string, as in s3:GetObject")
+    if not _is_of_other_service(action) and not any(map(_compile(action.lower()), AMAZON_ACTIONS)):
+        raise _refusal(f"The Action {_shown(action)} of a Deny matches none of S3's actions: check its spelling")
+
+
+def _check_denied_resource(resource: str, actions: list[str]) -> None:
+    """Refuse an ARN that can't match a bucket or an object, unless it is meant for another service's action."""
+    if other := _match_other_arn(resource):
+        services = (action.lower().partition(":")[0] for action in actions)
+        is_valid = any(_compile(service)(other["service"]) for service in services)
+    elif arn := _as_s3_arn(resource):
+        covers_everything = arn.endswith("*") and _compile(arn)(ARN)
+        is_valid = bool(covers_everything or _is_s3_arn(arn))
+    else:
+        is_valid = False
+    if not is_valid:
+        advice = f"write it like {ARN}bucket/folder/*, without a region or an account"
+        raise _refusal(f"The Resource {_shown(resource)} of a Deny isn't the ARN of a bucket or of objects: {advice}")
 
 
 def _is_of_other_service(action: str) -> bool:
@@ -116,18 +185,18 @@ def _parse_conditions(found: object) -> tuple[_Patterns, ...]:
     return tuple(conditions)
 
 
-def _compile_resource(resource: str) -> _Pattern | None:
-    """Return None for an ARN that isn't one of S3's.
+def _as_s3_arn(resource: str) -> str | None:
+    """Return a pattern for whole ARNs; None for an ARN that isn't one of S3's.
 
     Each field before the path is matched separately. Otherwise the star in ``arn:*:s3:::b/*`` could cover another
     bucket, with the rest of the pattern in an object's key.
     """
-    whole = _compile(resource)
     *fields, path = resource.split(":", len(_ARN_FIELDS))
     if len(fields) < len(_ARN_FIELDS) or fields == _ARN_FIELDS:
-        return whole
+        return resource
+    _compile(resource)  # This refuses a variable, even if the ARN is then skipped.
     is_of_s3 = all(_compile(field)(value) for field, value in zip(fields, _ARN_FIELDS, strict=True))
-    return _compile(ARN + path) if is_of_s3 else None
+    return ARN + path if is_of_s3 else None
 
 
 def _compile(pattern: str, *, has_wildcards: bool = True) -> _Pattern:

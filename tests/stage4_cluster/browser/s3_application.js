@@ -53,6 +53,17 @@ async function uploadInParts(partUrls, sizes, completionUrl) {
   });
 }
 
+// The test loads `sdk` first.
+function uploadWithSdk(endpoint, key, target, size) {
+  const credentials = { accessKeyId: key.AccessKeyId, secretAccessKey: key.SecretAccessKey, sessionToken: key.SessionToken };
+  const client = new sdk.S3Client({ endpoint, region: "us-east-1", forcePathStyle: true, credentials });
+  const upload = new sdk.Upload({ client, params: { ...target, Body: new File([new Uint8Array(size)], "photo") } });
+  return upload.done().then(
+    () => "uploaded",
+    (error) => error.name,
+  );
+}
+
 function drawing(type) {
   const canvas = Object.assign(document.createElement("canvas"), { width: 16, height: 16 });
   canvas.getContext("2d", { alpha: false }).fillRect(0, 0, 8, 8);

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import struct
+import subprocess
 from base64 import b64decode
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -23,6 +25,8 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from tests.support.browser import PATIENCE_SECONDS
+from tests.support.clusters import ROOT
+from tests.support.markers import needs
 
 APPLICATION = f"<body><script>{Path(__file__).with_name('s3_application.js').read_text()}</script>".encode()
 HOSTS = ("127.0.0.1", "files.test")
@@ -100,6 +104,11 @@ class Site:
         rule = {"AllowedOrigins": [self.origin], "AllowedMethods": methods, "AllowedHeaders": ["*"]}
         rule |= {"ExposeHeaders": ["ETag"], "MaxAgeSeconds": 0}
         self.s3.put_bucket_cors(Bucket="app", CORSConfiguration={"CORSRules": [rule]})
+
+    def add_user(self, name, prefix):
+        """Add a user who may write to a prefix, and return its S3 key."""
+        self.files.users.add(name, write=[prefix])
+        return self.files.users.new_key(name)
 
     def link(self, key, operation="get_object", **parameters):
         return self.signer.generate_presigned_url(operation, {"Bucket": "app", "Key": key, **parameters})
@@ -210,6 +219,42 @@ def test_a_rule_lets_the_application_upload_and_read_errors(site):
     assert site.run("send", site.link("new/put")) == "refused"
     assert site.run("send", site.link("new/b", "put_object", ContentType="text/csv"), put) == "refused"
     assert site.uploaded() == ["app/new/notes.txt", "app/new/parts", "app/new/put"]
+
+
+def bundled_sdk():
+    """Return Amazon's JavaScript SDK as a script that defines ``sdk``."""
+    source = 'export { S3Client } from "@aws-sdk/client-s3"; export { Upload } from "@aws-sdk/lib-storage";'
+    command = ["esbuild", "--bundle", "--global-name=sdk"]
+    done = subprocess.run(command, input=source, capture_output=True, text=True, check=False)
+    if "Could not resolve" in done.stderr:
+        pytest.skip("not in NODE_PATH: @aws-sdk/client-s3, @aws-sdk/lib-storage")
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def example_in(page, word):
+    blocks = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs" / page).read_text())
+    return next(block for block in blocks if word in block)
+
+
+@needs("esbuild")
+def test_amazons_sdk_uploads_with_the_key_and_the_rule_of_the_manual(site, monkeypatch):
+    site.files.write("site/", b"")
+    monkeypatch.setattr(boto3, "DEFAULT_SESSION", boto3.Session("app", site.add_user("app", "site/")))
+    names = {"s3": site.s3, "endpoint": site.s3.meta.endpoint_url}
+    exec(example_in("s3-web.md", "put_bucket_cors").replace("https://app.example", site.origin), names)
+    exec(example_in("temporary-keys.md", "get_federation_token"), names)
+    names["sts"].close()
+    key = {name: value for name, value in names["key"].items() if name != "Expiration"}
+    site.page.add_script_tag(content=bundled_sdk())
+
+    def upload(name, size):
+        return site.run("uploadWithSdk", site.signer.meta.endpoint_url, key, {"Bucket": "site", "Key": name}, size)
+
+    for size in (3, 11 << 20):
+        assert upload("uploads/anna/photo", size) == "uploaded"
+        assert site.files.read("site/uploads/anna/photo").content == bytes(size)
+    assert upload("uploads/ben/photo", 3) == "AccessDenied"
 
 
 def test_a_cluster_without_users_is_closed_until_it_is_opened(open_site):

@@ -1,5 +1,9 @@
-"""What a session policy allows, by the rules of Amazon's IAM User Guide. It shares no code with the gateway."""
+"""What a session policy allows, by the rules of Amazon's IAM User Guide. It shares no code with the gateway.
 
+Unlike at Amazon, denying an action also denies its form for versions.
+"""
+
+import re
 from functools import cache
 
 _RUN = object()
@@ -49,7 +53,8 @@ def _names_resource(pattern, path):
 
 
 def _applies(statement, action, path, prefix):
-    if not any(_is_like(each.lower(), f"s3:{action}".lower()) for each in _listed(statement["Action"])):
+    forms = {action, re.sub("Versions?", "", action)} if statement["Effect"] == "Deny" else {action}
+    if not any(_is_like(each.lower(), f"s3:{form}".lower()) for each in _listed(statement["Action"]) for form in forms):
         return False
     if not any(_names_resource(each, path) for each in _listed(statement["Resource"])):
         return False

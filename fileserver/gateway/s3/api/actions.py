@@ -28,6 +28,7 @@ _GET: Final = _Needs("GetObject", "GetObjectVersion")
 _PUT: Final = _Needs("PutObject")
 ACTIONS: Final = {
     "GET service": _Needs("ListAllMyBuckets"),
+    "PUT bucket": _Needs(None),  # It creates nothing, but says whether the bucket exists.
     "HEAD bucket": _Needs("ListBucket"),
     "GET bucket": _Needs("ListBucket", has_prefix=True),
     "GET bucket versions": _Needs("ListBucketVersions", has_prefix=True),
@@ -88,8 +89,8 @@ def require_allowed(call: S3Call, route: str) -> None:
 def _refuse_object_lock(call: S3Call) -> None:
     headers = call.request.headers
     names = [name for name in protection_formats.HEADERS if headers.get(name)]
-    if headers.get(protection_formats.BYPASS_HEADER, "").lower() == "true":
-        names.append(protection_formats.BYPASS_HEADER)
+    switches = (protection_formats.BYPASS_HEADER, protection_formats.BUCKET_HEADER)
+    names += [name for name in switches if headers.get(name, "").lower() == "true"]
     if names:
         why = f"Access Denied: a temporary key with a policy can't use Object Lock's header {names[0]}."
         raise S3Error("AccessDenied", why)

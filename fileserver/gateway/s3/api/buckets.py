@@ -31,6 +31,7 @@ from fileserver.gateway.s3.api.subresources import acls, object_lock, tagging
 from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.session_policies import SessionPolicy
 from fileserver.model.answers import UploadList
 from fileserver.model.commands import (
     AbortUpload,
@@ -137,6 +138,8 @@ async def _creation_date_us(call: S3Call, marker: Name) -> int:
 async def create_bucket(call: S3Call) -> Response:
     """Answer CreateBucket. As at Amazon, creating one again is an error only if the request names a region."""
     target = call.target
+    if call.sender.policy is not None:
+        raise await _refusal_for_temporary_key(call, call.sender.policy)
     _check_name(target.bucket)
     configuration = await call.document("CreateBucketConfiguration")
     settings = {} if configuration is None else {each.tag: each for each in configuration if len(each) or each.text}
@@ -151,6 +154,18 @@ async def create_bucket(call: S3Call) -> Response:
     if not is_new and region is not None and region.text != REGION:
         raise _exists_already(call)
     return Response(200, {"Location": f"/{target.bucket}"})
+
+
+async def _refusal_for_temporary_key(call: S3Call, policy: SessionPolicy) -> S3Error:
+    """Return why a key with a policy can't create a bucket. rclone tries that before an upload, and stops if denied."""
+    target = call.target
+    if policy.allows_in("s3:PutObject", target.bucket):
+        await call.sender.upstream.call(MayWrite(target.marker, is_prefix=True))
+        with suppress(S3Error):
+            await call.require_bucket(target)
+            return _exists_already(call)
+    why = f"Access Denied: a temporary key with a policy can't create the bucket {target.bucket}. Use its parent's key."
+    return S3Error("AccessDenied", why)
 
 
 async def create_if_missing(call: S3Call) -> bool:

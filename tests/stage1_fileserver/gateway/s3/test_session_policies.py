@@ -35,10 +35,14 @@ def allow(action="s3:*", resource="*", **more):
     return {"Effect": "Allow", "Action": action, "Resource": resource, **more}
 
 
+def deny(action="s3:*", resource="*"):
+    return allow(action, resource) | {"Effect": "Deny"}
+
+
 def test_every_route_either_has_an_action_or_is_known_to_be_denied():
     denied = {(kind, name) for kind, names in DENIED.items() for name in names.split()}
     others = {key for key in ROUTE_KEYS if tuple(key.split()[1:3]) not in denied}
-    assert others == {*ACTIONS, "PUT bucket", "DELETE bucket"}
+    assert others == {*ACTIONS, "DELETE bucket"}
 
 
 @pytest.mark.parametrize(
@@ -100,6 +104,69 @@ def test_a_denial_wins_and_actions_ignore_case():
     policy = policy_of(allow("S3:*object"), allow("s3:Delete*") | {"Effect": "Deny"}, allow("s3:NoSuchAction"))
     allowed = [each for each in ("GetObject", "DeleteObject", "ListBucket") if policy.allows(f"s3:{each}", ARN + "b")]
     assert allowed == ["GetObject"]
+
+
+@pytest.mark.parametrize(
+    "action",
+    [
+        "s3:GetObjects",
+        "s3:Gte*",
+        "s3:",
+        "GetObject",
+        " s3:GetObject",
+        "s3:GetObject\n",
+        "s3:GetObject,s3:PutObject",
+        "",
+    ],
+)
+def test_a_denial_of_a_misspelled_action_is_refused(action):
+    for actions in (action, ["s3:PutObject", action], ["kms:Decrypt", action]):
+        with pytest.raises(S3Error, match=r"MalformedPolicyDocument.*The Action .* of a Deny"):
+            policy_of(allow(), deny(actions))
+    assert not policy_of(allow(action)).allows("s3:GetObject", ARN + "b/k")
+
+
+@pytest.mark.parametrize(
+    "resource",
+    [
+        *(ARN + path for path in ("", "/b/*", ":b/*", " b/*", "b/* ", "s3://b/*")),
+        *(f"arn:{start}b/*" for start in ("aws:s3::", "*:s3::", "aws:s3:eu:1:", "aws-cn:s3:::", "aws:S3:::", "s3:::")),
+        "arn:aws:s4:::b/*",
+    ],
+)
+def test_a_denial_of_a_malformed_arn_is_refused(resource):
+    with pytest.raises(S3Error, match=r"MalformedPolicyDocument.*The Resource .* of a Deny"):
+        policy_of(allow(), deny("s3:GetObject", [f"{ARN}other/*", resource]))
+
+
+@pytest.mark.parametrize("resource", ["*", "arn:*", "arn:aws:s3:*", "arn:*:s3:*:*:b/*", f"{ARN}*", f"{ARN}?/k"])
+def test_a_denial_that_was_written_for_amazon_is_accepted(resource):
+    actions = ["S3:getobject", "s3:PutBucketWebsite", "s3:*AccessPoint*", "kms:Decrypt"]
+    policy = policy_of(allow(), deny(actions, [resource, "arn:aws:kms:eu-west-1:1:key/k"]), deny("iam:*"))
+    assert [policy.allows(f"s3:{each}", ARN + "b/k") for each in ("GetObject", "PutObject")] == [False, True]
+
+
+def test_denying_an_action_denies_its_form_for_versions_but_allowing_it_does_not():
+    forms = {(needs.action, needs.for_version) for needs in ACTIONS.values() if needs.for_version}
+    forms |= {("ListBucket", "ListBucketVersions"), ("GetObjectAttributes", "GetObjectVersionAttributes")}
+    for plain, for_version in forms:
+        assert not policy_of(allow(), deny(f"s3:{plain}")).allows(f"s3:{for_version}", ARN + "b/k")
+        assert not policy_of(allow(f"s3:{plain}")).allows(f"s3:{for_version}", ARN + "b/k")
+        assert policy_of(allow(), deny(f"s3:{for_version}")).allows(f"s3:{plain}", ARN + "b/k")
+
+
+@pytest.mark.parametrize(
+    ("allowed", "denied", "is_allowed"),
+    [
+        *((path, "c", True) for path in ("*", "b*", "b/k", "?/t/*.gz", "*/t/${*}")),
+        *((path, "c", False) for path in ("b", "b/", "b2/*", "c*")),
+        ("b/*", "b/private/*", True),
+        ("b/t/*", "b/*", False),
+    ],
+)
+def test_whether_an_action_is_allowed_somewhere_in_a_bucket(allowed, denied, is_allowed):
+    policy = policy_of(allow("s3:Put*", ARN + allowed), deny(resource=ARN + denied), allow("s3:Get*"))
+    assert policy.allows_in("s3:PutObject", "b") is is_allowed
 
 
 def test_all_conditions_must_hold_and_only_listings_have_a_prefix():

@@ -1,6 +1,7 @@
 """Random policies and requests, against a model of Amazon's rules."""
 
 import json
+import re
 from collections import Counter
 from contextlib import ExitStack
 from random import Random
@@ -21,7 +22,7 @@ ACTIONS = """GetObject GetObjectVersion PutObject DeleteObject DeleteObjectVersi
     ListMultipartUploadParts ListBucket ListBucketVersions ListBucketMultipartUploads GetBucketLocation
     ListAllMyBuckets GetObjectAttributes GetObjectVersionAttributes""".split()  # noqa: SIM905 - a list takes 20 lines
 WIDE_ACTIONS = ("*", "s3:*", "s3:*", "S3:get*", "s3:*Object", "s3:*Tagging", "s?:List*", "s3:*Version*")
-ARN_STARTS = (*[ARN] * 8, "arn:*:s3:::", "arn:aws:s3:*:*:", "arn:aws:kms:::")
+ARN_STARTS = (*[ARN] * 8, "arn:*:s3:::", "arn:aws:s3:*:*:")
 NO_ACTION = ("no policy can allow this",)
 
 
@@ -44,21 +45,30 @@ def random_path(random):
 
 
 def random_statement(random):
+    """Return a statement that is accepted, so only an Allow has actions and ARNs that match nothing."""
+    effect = random.choice(("Allow", "Allow", "Allow", "Deny"))
+
     def action():
         name = random.choice(ACTIONS)
-        others = (f"s3:{random_pattern(random, name)}", f"s3:{name.upper()}", f"kms:{name}", name)
+        others = [f"s3:{name[: random.randint(0, len(name))]}*", f"s3:{name.upper()}", f"kms:{name}"]
+        if effect == "Allow":
+            others += [f"s3:{random_pattern(random, name)}", name]
         return random.choice((f"s3:{name}", random.choice(WIDE_ACTIONS), random.choice(others)))
 
     def resource():
         if random.random() < 0.15:
             return random.choice(("*", "arn:*", f"{ARN}*"))
-        return random.choice(ARN_STARTS) + random_pattern(random, random_path(random))
+        path = random_pattern(random, random_path(random))
+        if effect == "Allow":
+            return random.choice((*ARN_STARTS, "arn:aws:kms:::")) + path
+        is_valid = re.fullmatch(r"[^/:]+(/.*)?", path) and path == path.strip()
+        return random.choice(ARN_STARTS) + path if is_valid else resource()
 
     def prefix():
         return random_pattern(random, random.choice(PREFIXES))
 
     statement = {
-        "Effect": random.choice(("Allow", "Allow", "Allow", "Deny")),
+        "Effect": effect,
         "Action": one_or_more(random, action),
         "Resource": one_or_more(random, resource),
     }
@@ -133,7 +143,8 @@ def random_requests(random):
     yield "list_parts", upload, [("ListMultipartUploadParts", path)]
     yield "abort_multipart_upload", upload, [("AbortMultipartUpload", path)]
 
-    yield random.choice(("create_bucket", "get_bucket_versioning", "delete_bucket_policy")), in_bucket, NO_ACTION
+    yield "create_bucket", {"Bucket": "missing"}, NO_ACTION
+    yield random.choice(("get_bucket_versioning", "delete_bucket_policy")), in_bucket, NO_ACTION
     yield random.choice(("get_object_acl", "get_object_retention", "get_object_legal_hold")), target, NO_ACTION
     yield "put_object", target | {"ObjectLockLegalHoldStatus": "ON"}, NO_ACTION
 

@@ -163,6 +163,28 @@ def test_objects_that_the_url_does_not_name_are_checked_too(site):
     ]
 
 
+def test_a_denied_object_is_denied_as_its_null_version_too(site):
+    s3 = site.s3(allow("*", "b/*"), allow("GetObject DeleteObject") | {"Effect": "Deny"})
+    version = {"Bucket": "b", "Key": "in/k", "VersionId": "null"}
+    assert error_of(s3.get_object, **version) == error_of(s3.delete_object, **version) == "AccessDenied"
+    assert error_of(s3.copy_object, Bucket="b", Key="out/copy", CopySource=version) == "AccessDenied"
+    result = s3.delete_objects(Bucket="b", Delete={"Objects": [{"Key": "in/k", "VersionId": "null"}]})
+    assert [each["Code"] for each in result["Errors"]] == ["AccessDenied"]
+    assert site.files.exists("b/in/k")
+
+
+def test_creating_a_bucket_only_confirms_one_in_which_the_key_may_put(site):
+    site.files.users.change("anna", write=["missing/"], read=["c/"])
+    before = site.files.log()[-1]
+    s3 = site.s3(allow("PutObject", "*/in/*"))
+    assert error_of(s3.create_bucket, Bucket="b") == "BucketAlreadyOwnedByYou"
+    assert error_of(s3.create_bucket, Bucket="b", ObjectLockEnabledForBucket=True) == "AccessDenied"
+    assert error_of(s3.create_bucket, Bucket="missing") == error_of(s3.create_bucket, Bucket="c") == "AccessDenied"
+    for statement in (allow("GetObject"), allow("PutObject", "c/*")):
+        assert error_of(site.s3(statement).create_bucket, Bucket="b") == "AccessDenied"
+    assert site.files.log()[-1] == before
+
+
 def test_copying_tags_needs_the_rights_to_get_and_put_them(site):
     site.client(site.parent).put_object(Bucket="b", Key="in/tagged", Tagging="a=b")
     copy = {"Bucket": "b", "Key": "in/copy", "CopySource": "b/in/tagged"}
@@ -296,7 +318,7 @@ def send_route(site, key, route, folder):
 def test_no_route_lets_a_key_out_of_its_folder(site):
     key = site.key(allow("*"))
     before = site.files.log()[-1]
-    for route in ROUTE_KEYS - {"POST bucket"}:  # Forms have their own test.
+    for route in ROUTE_KEYS - {"POST bucket", "PUT bucket"}:  # Forms and CreateBucket have their own tests.
         status, _, body = send_route(site, key, route, "out")
         assert status == (200 if route == "POST bucket delete" else 403), route
         assert b"AccessDenied" in body or route.startswith("HEAD"), route
