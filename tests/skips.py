@@ -41,6 +41,7 @@ _OTHER_SOURCES = {
     "apt-get": "use Debian",
     "atheris": "pip install atheris",
     "bun": "install it from conda-forge",
+    "esbuild": "npm install -g esbuild",
     "helm": "install kubernetes-helm from conda-forge",
     "httpx": "pip install httpx",
     "mc": "install minio-client from conda-forge",

@@ -1,7 +1,8 @@
-"""The settings that a folder leaves behind when it moves, for ``bin/fs mv`` and the web page.
+"""The settings that a folder leaves behind or gains when it moves, for ``bin/fs mv`` and the web page.
 
 A setting is left behind if it applies to some of the folder's names, and no equal one applies to their new names. So it
-can belong to the folder, to a prefix within it, or to a prefix around it.
+can belong to the folder, to a prefix within it, or to a prefix around it. What a move adds is what the move back would
+leave behind.
 """
 
 from __future__ import annotations
@@ -60,9 +61,11 @@ class Setting(NamedTuple):
 
 
 class LeftBehind(NamedTuple):
-    """What some moves leave behind."""
+    """What some moves leave behind, and what they add."""
 
     settings: list[Setting]
+    added: list[Setting]
+    """The public access and the lifecycle rules that apply only to the new names."""
     is_complete: bool
     """False if there may be others that the caller can't see."""
 
@@ -74,11 +77,15 @@ async def find_left_behind(session: AnySession, moves: Sequence[Move]) -> LeftBe
     settings = await read_settings(session, common[: common.rfind(b"/") + 1])
     documents = await _read_documents(session, settings, moves)
     found: list[Setting] = []
+    added: list[Setting] = []
     for move in moves:
         for find in (_rules, _object_lock, _quotas, _permissions, _public_access, _lifecycle_rules):
             found += find(settings, move)
         found += _documents(documents, move)
-    return LeftBehind([*dict.fromkeys(found)], settings.sees_all)
+        back = Move(move.target, move.source)
+        for find in (_permissions_of_anyone, _public_access, _lifecycle_rules):
+            added += find(settings, back)
+    return LeftBehind([*dict.fromkeys(found)], [*dict.fromkeys(added)], settings.sees_all)
 
 
 async def _read_documents(
@@ -165,6 +172,15 @@ def _permissions(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
             if not is_within(new, prefixes_of[level]):
                 name = user.name.decode(errors="replace")
                 yield Setting("permission", prefix, f"the {level.decode()} permission of {name} for {_shown(prefix)}")
+
+
+def _permissions_of_anyone(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    for prefix in settings.anyone_reads:
+        if (affected := move.affected(prefix)) is None:
+            continue
+        _, new = affected
+        if not new.startswith(settings.anyone_reads):
+            yield Setting("permission", prefix, f"the read permission of anyone for {_shown(prefix)}")
 
 
 def _public_access(settings: PrefixSettings, move: Move) -> Iterator[Setting]:

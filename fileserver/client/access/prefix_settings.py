@@ -25,12 +25,22 @@ from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, bucket_of
 class PrefixSettings:
     """Rules, public permissions, quotas and users, with look-ups by prefix."""
 
-    def __init__(self, rule_set: RuleSet, quotas: Sequence[Quota], users: Sequence[User], *, sees_all: bool) -> None:
+    def __init__(
+        self,
+        rule_set: RuleSet,
+        quotas: Sequence[Quota],
+        users: Sequence[User],
+        *,
+        anyone_reads: Sequence[Name],
+        sees_all: bool,
+    ) -> None:
         self.rules: Final = {rule.prefix: rule for rule in rule_set.rules}
         self.public: Final = {bucket: BucketSettings.from_summary(each) for bucket, each in rule_set.buckets.items()}
         self.lifecycles: Final = rule_set.lifecycles
         self.quotas: Final = {quota.prefix: quota for quota in quotas}
         self.users: Final = {user.name: user for user in users}
+        self.anyone_reads: Final = tuple(anyone_reads)
+        """The prefixes that the user ``anyone`` may read. Unlike `users`, every caller sees them."""
         self.sees_all: Final = sees_all
         """Whether the caller is an admin of all files."""
         self._lengths: Final = sorted({*map(len, self.rules), *map(len, self.quotas)}, reverse=True)
@@ -88,4 +98,5 @@ async def read_settings(session: AnySession, prefix: Name = b"") -> PrefixSettin
     if rights["is_admin"] or not rights["is_signed_out"]:  # A denial would end up in the audit log.
         with suppress(DeniedError):  # A certificate can name a user that doesn't exist.
             users = expect(answers.Users, await session.call(ListUsers())).users
-    return PrefixSettings(rule_set, quotas, users, sees_all=bool(rights["is_admin"]))
+    anyone_reads = [each.encode() for each in rights.get("anyone_reads", ())]  # Servers of 0.12.0 don't say.
+    return PrefixSettings(rule_set, quotas, users, anyone_reads=anyone_reads, sees_all=bool(rights["is_admin"]))

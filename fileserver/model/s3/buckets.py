@@ -22,6 +22,8 @@ from fileserver.model.versions import PUBLIC_FILES_SINCE, SUPPORTED_VERSION
 
 BUCKET_SETTINGS_BYTES_MAX: Final = PIECE_BYTES
 ALL_BUCKET_SETTINGS_BYTES_MAX: Final = 8 << 20
+POLICY: Final = "policy"
+"""The name of the document from which the public permissions and `TLS_ONLY` are derived."""
 TLS_ONLY: Final = "tlsOnly"
 """An empty document, which a bucket has while its policy denies requests without TLS."""
 _GET_FILE: Final = b"get-file"

@@ -8,10 +8,10 @@ import attrs
 
 from fileserver.config import ConfigError
 from fileserver.gateway.s3.api.subresources.bucket_settings import with_document
-from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, POLICY, flags_in
+from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, flags_in
 from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS
 from fileserver.gateway.s3.policies import grants_of
-from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
+from fileserver.model.s3.buckets import POLICY, TLS_ONLY, BucketSettings
 from fileserver.setup.standalone.environment import BUCKETS, DOWNLOAD
 
 

@@ -171,6 +171,40 @@ def test_renaming_a_folder_names_the_settings_that_stay_behind(page, client):
     assert client.read("archive/monday").text == "good"
 
 
+def leave_settings_of_deleted_bucket(s3, client, bucket):
+    s3.create_bucket(Bucket=bucket)
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
+    expire_after_days(s3, bucket, 7)
+    client.delete_all(f"{bucket}/")
+
+
+def test_renaming_a_folder_to_a_formerly_public_name_asks_first(page, s3, client):
+    leave_settings_of_deleted_bucket(s3, client, "former")
+    client.write("payroll/may", "secret")
+    page.goto("/#/files/payroll/")
+    question = page.get_by_role("dialog", name="Apply the settings of the new path?")
+    for answer in ("Cancel", "Move anyway"):
+        assert client.exists("payroll/may")
+        choose(page, "Rename")
+        page.keyboard.type("former\n")
+        expect(question.get_by_role("listitem")).to_contain_text(["makes former/ public", "lifecycle rule"])
+        button(question, answer).click()
+    expect(page.get_by_text("Renamed payroll to former")).to_be_visible()
+
+
+def test_a_new_bucket_says_what_is_left_of_an_earlier_one(page, s3, client):
+    leave_settings_of_deleted_bucket(s3, client, "reborn")
+    page.request.put("/rules?prefix=reborn/&days=30&lock=true")
+    start_creating(page, "reborn")
+    expect(page.get_by_role("dialog")).to_contain_text(
+        "still protected: replaced and deleted files are kept for 30 days"
+    )
+    create(page, "reborn")
+    expect(page.locator("#notices")).to_contain_text("Removed the bucket policy and the lifecycle rules")
+    assert page.request.get("/buckets/reborn").json()["public"] is None
+
+
 def listed_by(s3):
     return [f"{bucket['Name']}/" for bucket in s3.list_buckets()["Buckets"]]
 
@@ -395,6 +429,7 @@ def test_deleting_an_empty_bucket_says_that_its_protection_stays(page, s3, clien
     page.goto("/#/bucket/spent/")
     open_dialog(page, "Delete this bucket")
     expect(page.get_by_role("dialog")).to_contain_text("except for a quota or protection")
+    expect(page.get_by_role("dialog")).to_contain_text("The names of its files stay in the history")
     button(page, "Delete").click()
     expect(page.get_by_text("Deleted the bucket spent")).to_be_visible()
     assert client.rules("spent/")[0].locked

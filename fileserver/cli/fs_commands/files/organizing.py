@@ -32,6 +32,7 @@ from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
+from fileserver.model.s3.buckets import bucket_of, is_bucket
 
 _TRANSACTION_FILES: Final = 500
 """The files in one transaction."""
@@ -89,7 +90,8 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, d
     atomically, and a larger one in batches.
 
     Retention rules, quotas, permissions and bucket settings don't move with a folder. mv names those that it leaves
-    behind, and on a terminal asks first. A script needs --yes only to take a folder out of its protection.
+    behind, and the public access and lifecycle rules that the target adds. On a terminal, it asks first. A script
+    needs --yes only to take a folder out of its protection.
     """
     refuse_local_target(cluster, sources, target)
     with cluster.connected() as client:
@@ -150,7 +152,12 @@ def rm(
     """
     with cluster.connected() as client:
         job = _Job(client, "delete", dry_run, as_json)
-        job.run(job.select(names, *_finders(recursive), may_be_missing=force))
+        selections = job.select(names, *_finders(recursive), may_be_missing=force)
+        for bucket in filter(is_bucket, (each.prefix for each in selections)):
+            from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only buckets need these imports
+
+            left_behind.warn_of_leftovers(client, bucket)
+        job.run(selections)
 
 
 @click.command()
@@ -163,6 +170,9 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
 
     You don't need to create a folder before writing files to it. A folder created with mkdir remains after its last
     file is deleted.
+
+    A top-level folder is a bucket. If an earlier bucket of that name has left a policy or lifecycle rules, mkdir
+    removes them, which only an admin of the bucket may do.
     """
     for folder in folders:
         refuse_local_target(cluster, (), folder)
@@ -174,6 +184,10 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
         _check_clashes(selections, _names_near_targets(client, selections))
         for prefix in prefixes:
             is_new = not is_folder(client, prefix)
+            if is_new and not is_folder(client, bucket_of(prefix)):
+                from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - as in rm
+
+                left_behind.clear_name(client, bucket_of(prefix))
             try:
                 if is_new or may_exist:
                     client.cas(prefix, 0, b"")  # An existing folder keeps its mode.

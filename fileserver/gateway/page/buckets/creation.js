@@ -4,6 +4,7 @@ import { folderAddress } from "../addresses.js";
 import { pathField } from "../files/questions.js";
 import { ask, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
+import { plural } from "../parts/format.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
 import { describeRule, loadRules } from "../past/rule.js";
 
@@ -29,10 +30,15 @@ export async function createBucket(page) {
     days,
     element("p", { class: "hint" }, COST),
   );
+  const protection = element("p", { class: "note warn", role: "status", hidden: true });
   field.addEventListener("input", async () => {
     const typed = bucket();
-    const isOffered = await isAdminOf(page, typed).catch(() => false);
-    if (typed === bucket()) versioning.hidden = !isOffered;
+    const rules = await rulesOfName(page, typed);
+    if (typed !== bucket()) return;
+    // For an admin of only some files, the right to set versioning depends on the name.
+    versioning.hidden = !(page.rights.isAdmin || rules.isAdmin);
+    protection.textContent = describeProtectedName(rules);
+    protection.hidden = protection.textContent === "";
   });
   const check = () => {
     // The server checks the rest. These characters could lead the request to another route.
@@ -41,31 +47,54 @@ export async function createBucket(page) {
   };
   const pressed = await ask({
     title: "New bucket",
-    content: [element("label", { for: field.id }, "Name"), field, element("p", { class: "hint" }, NAME_RULE), versioning],
+    content: [
+      element("label", { for: field.id }, "Name"),
+      field,
+      element("p", { class: "hint" }, NAME_RULE),
+      protection,
+      versioning,
+    ],
     buttons: [{ name: "create", text: "Create", kind: "main" }],
     check,
     run: async () => {
-      await page.buckets.create(bucket());
-      if (isVersioned.checked) await turnOnVersioning(page, bucket(), numberIn(days));
+      const removed = await page.buckets.create(bucket());
+      const notes = [
+        removed && `Removed ${removed} that an earlier bucket of this name had left.`,
+        describeProtectedName(await rulesOfName(page, bucket())), // A quick Enter closes the dialog before it says so.
+      ];
+      let isProblem = false;
+      try {
+        if (isVersioned.checked) notes.push(await turnOnVersioning(page, bucket(), numberIn(days)));
+      } catch (error) {
+        notes.push(`The bucket was created, but check its versioning under Settings: ${error.message}`);
+        isProblem = true;
+      }
+      if (notes.some(Boolean)) notify(notes.filter(Boolean).join(" "), { isProblem });
     },
   });
   if (pressed) location.hash = folderAddress(bucket());
 }
 
-/** Return whether the user may set a bucket's versioning. For an admin of only some files, that depends on its name. */
-async function isAdminOf({ rights, kept }, bucket) {
-  return rights.isAdmin || (rights.mayChange(bucket) && (await kept.rules(bucket)).isAdmin);
+/** Return what `loadRules` finds for a name, or nothing if the user can't use it. The creation reports any problem. */
+async function rulesOfName(page, bucket) {
+  return page.rights.mayChange(bucket) ? loadRules(page, bucket).catch(() => ({})) : {};
 }
 
-/** Give a new bucket its rule. A rule that already covers its name stays in effect, since it may keep more. */
-async function turnOnVersioning(page, bucket, days) {
-  try {
-    const rules = await loadRules(page, bucket);
-    if (rules.rule?.state === "keeping") notify(`Versioning was on already. ${describeRule(rules, "bucket")}`);
-    else if (rules.isAdmin) await page.kept.setRule(bucket, { days, versions: null }, false);
-  } catch (error) {
-    notify(`The bucket was created, but check its versioning under Settings: ${error.message}`, { isProblem: true });
+/** Protection belongs to a name, and no admin can lift it. Return "" if there is none. */
+function describeProtectedName({ locked, own }) {
+  if (locked) {
+    const period = plural(locked.days, "day");
+    return `This name is still protected: replaced and deleted files are kept for ${period}, and no admin can remove them.`;
   }
+  return own?.object_lock ? "This name is still protected by S3 Object Lock." : "";
+}
+
+/** Give a new bucket its rule. A rule that already covers its name may keep more, so only return a note about that. */
+async function turnOnVersioning(page, bucket, days) {
+  const rules = await loadRules(page, bucket);
+  if (rules.rule?.state === "keeping") return `Versioning was on already. ${describeRule(rules, "bucket")}`;
+  if (rules.isAdmin) await page.kept.setRule(bucket, { days, versions: null }, false);
+  return "";
 }
 
 /** Return what an empty top level shows. */

@@ -11,7 +11,8 @@ import { plural, size } from "../parts/format.js";
 import { nameOf } from "./requests.js";
 
 const WHAT_REMAINS =
-  "The bucket's settings are removed, except for a quota or protection. Users keep their permissions for its name.";
+  "The bucket's settings are removed, except for a quota or protection. Users keep their permissions for its name. " +
+  "The names of its files stay in the history, until newer changes displace them.";
 
 /** Delete a bucket after a question. Return whether it is gone. */
 export async function deleteBucket(page, bucket) {

@@ -40,8 +40,10 @@ export class Buckets {
     return (await this.#servers.request(targetOf(bucket, { usage: true, days }), { as: "json", signal })).body;
   }
 
+  /** Create a bucket. Return a phrase for the settings of an earlier one that this removed, if any. */
   async create(bucket) {
-    await this.#change("PUT", targetOf(bucket)).catch((error) => throwUnlessRepeated(error, 409));
+    const response = await this.#change("PUT", targetOf(bucket)).catch((error) => throwUnlessRepeated(error, 409));
+    return response?.body ? JSON.parse(response.body).removed : "";
   }
 
   /** Change one of `public`, `expiry_days` and `quota_bytes`. With an `etag`, only if the setting still has it. */

@@ -1,4 +1,4 @@
-/** Settings belong to a prefix, so a folder that moves leaves them behind. */
+/** Settings belong to a prefix, so a folder that moves leaves them behind, and gets those of its new path. */
 
 import { confirmDanger } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
@@ -12,25 +12,38 @@ function inPageTerms(text) {
   return text.replace(/^the locked retention rule/, "protected versioning").replace(/^the retention rule/, "versioning");
 }
 
-/** Return whether to make some moves. If folders would leave settings behind, name these and ask. */
+/** Return whether to make some moves. If folders would lose settings, become public or expire, say so and ask. */
 export async function confirmLeavingSettings(files, moves) {
-  const texts = new Set();
+  const lost = [];
+  const added = [];
   let isComplete = true;
   for (const { path, to } of moves.filter(({ isFolder }) => isFolder)) {
     const found = await files.leftBehind(path, to);
-    for (const { text } of found.settings) texts.add(shownPath(inPageTerms(text)));
+    lost.push(...found.settings);
+    added.push(...(found.added ?? [])); // During an upgrade, a server of the previous release may answer.
     isComplete &&= found.is_complete;
   }
-  if (texts.size === 0) return true;
+  const parts = [];
+  if (added.length > 0) parts.push("At the new path, these settings will publish or expire the files:", listOf(added));
+  if (lost.length > 0) {
+    parts.push(
+      "Settings belong to a path, and don't move with a folder. These will no longer apply to its files:",
+      listOf(lost),
+      !isComplete && "There may be others that only an admin can see.",
+    );
+  }
+  if (parts.length === 0) return true;
+  const title = added.length > 0 ? "Apply the settings of the new path?" : "Leave these settings behind?";
+  return confirmDanger(title, "Move anyway", parts);
+}
+
+function listOf(settings) {
+  const texts = new Set(settings.map(({ text }) => shownPath(inPageTerms(text))));
   const items = [...texts].slice(0, NAMED_MAX);
   if (texts.size > NAMED_MAX) items.push(`and ${plural(texts.size - NAMED_MAX, "other")}`);
-  return confirmDanger("Leave these settings behind?", "Move anyway", [
-    "Settings belong to a path, and don't move with a folder. These will no longer apply to its files:",
-    element(
-      "ul",
-      { class: "bullets" },
-      items.map((text) => element("li", {}, text)),
-    ),
-    !isComplete && "There may be others that only an admin can see.",
-  ]);
+  return element(
+    "ul",
+    { class: "bullets" },
+    items.map((text) => element("li", {}, text)),
+  );
 }

@@ -267,7 +267,7 @@ export class Files {
     return arrivals.find(({ version, deleted }) => !deleted && version + count === departure?.version)?.version ?? null;
   }
 
-  /** Return the `settings` that would stop applying to a folder's files if it moved, and whether that `is_complete`. */
+  /** Return the `settings` that a folder would lose if it moved, whether that `is_complete`, and the `added` ones. */
   async leftBehind(from, to) {
     // The move itself reports a missing permission.
     const options = { as: "json", accept: [401, 403] };

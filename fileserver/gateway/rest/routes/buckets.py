@@ -30,7 +30,7 @@ from fileserver.model.commands import SetQuota
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.lifecycle import midnight_after
 from fileserver.model.queries import ListFiles, ListQuotas
-from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, bucket_of
+from fileserver.model.s3.buckets import NO_SETTINGS, POLICY, BucketSettings, bucket_of
 
 _DAYS_MAX: Final = 2**31 - 1
 """As in S3."""
@@ -75,13 +75,16 @@ class BucketRoutes:
         return json_response(content, "no-store")
 
     async def create(self, request: Request, upstream: Upstream) -> Response:
-        """Create a bucket. Unlike a new folder, a new bucket doesn't inherit a deleted one's policy."""
+        """Create a bucket. ``removed`` names what an earlier bucket had left, if anything."""
         parameters(request)
         with self._on_bucket(request, upstream) as call:
-            if not await s3_buckets.create_if_missing(call):
+            creation = await s3_buckets.create_if_missing(call)
+            if not creation.is_new:
                 why = f"the bucket {call.target.bucket} exists already; choose another name"
                 raise Problem(HTTPStatus.CONFLICT, why)
-        return Response(HTTPStatus.CREATED, {})
+        response = json_response({"removed": creation.removed}, "no-store")
+        response.status = HTTPStatus.CREATED
+        return response
 
     async def change(self, request: Request, upstream: Upstream) -> Response:
         """Change one setting of a bucket. 0 removes an expiry or a quota.
@@ -202,7 +205,7 @@ def _public_paths(policy: BucketSettings, open_to_all: Rights, marker: Name) -> 
 
 def _policy(call: S3Call, settings: BucketSettings) -> dict[str, Any]:
     return {
-        "text": settings.documents.get(public_access.POLICY),
+        "text": settings.documents.get(POLICY),
         "etag": public_access.policy_etag(settings),
         "is_custom": public_access.has_custom_policy(call, settings),
         "is_blocked": public_access.blocks_policies(settings),

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from ssl import SSLContext
 from typing import Any, Final
 
-from fileserver.client.access.left_behind import Move, find_left_behind
+from fileserver.client.access.left_behind import Move, Setting, find_left_behind
 from fileserver.client.errors import ClientError
 from fileserver.client.session import KnownServers, Session, expect, rule_set_in, status_in
 from fileserver.gateway.asyncio_channel import open_channel
@@ -62,14 +62,19 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
 
 
 async def left_behind(request: Request, upstream: Upstream) -> Response:
-    """Answer ``GET /left-behind`` with the settings that wouldn't follow a folder to another path."""
+    """Answer ``GET /left-behind`` with the settings that a folder would lose or gain at another path."""
     given = parameters(request, "from", "to")
     paths = [given.get("from", b""), given.get("to", b"")]
     if not all(path.endswith(b"/") for path in paths):
         raise Problem(HTTPStatus.BAD_REQUEST, "from and to must be the paths of folders, with their final slashes")
     found = await find_left_behind(upstream, [Move(*map(checked_name, paths))])
-    settings = [{"kind": each.kind, "prefix": shown_path(each.prefix), "text": each.text} for each in found.settings]
-    return json_response({"settings": settings, "is_complete": found.is_complete}, "no-store")
+    settings = [*map(_setting_item, found.settings)]
+    added = [*map(_setting_item, found.added)]
+    return json_response({"settings": settings, "added": added, "is_complete": found.is_complete}, "no-store")
+
+
+def _setting_item(setting: Setting) -> dict[str, str]:
+    return {"kind": setting.kind, "prefix": shown_path(setting.prefix), "text": setting.text}
 
 
 async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | None) -> Response:

@@ -6,11 +6,13 @@ One exists if it has files, of which its marker ``bucket/`` can be one, or if it
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
+from fileserver.client.access.leftovers import describe_leftovers
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -49,12 +51,22 @@ from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, ListVersions, MayWrite
-from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, is_valid_bucket_name
+from fileserver.model.s3.buckets import NO_SETTINGS, POLICY, BucketSettings, is_valid_bucket_name
 
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _ONLY_FOR_OBJECTS: Final = ("list-type", "delimiter", "encoding-type")
 _BUCKETS_MAX: Final = 10_000
+_REMOVED_HEADER: Final = "x-quintet-removed"
+_log: Final = logging.getLogger(__name__)
+
+
+class Creation(NamedTuple):
+    """The outcome of an attempt to create a bucket."""
+
+    is_new: bool
+    removed: str = ""
+    """What an earlier bucket of this name had left, such as "the bucket policy"."""
 
 
 async def list_buckets(call: S3Call) -> Response:
@@ -150,10 +162,13 @@ async def create_bucket(call: S3Call) -> Response:
     needs_object_lock = await _needs_object_lock(call)
     stored_tags = "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX)
     ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
-    is_new = await _create(call, stored_tags, ownership, needs_object_lock=needs_object_lock)
-    if not is_new and region is not None and region.text != REGION:
+    creation = await _create(call, stored_tags, ownership, needs_object_lock=needs_object_lock)
+    if not creation.is_new and region is not None and region.text != REGION:
         raise _exists_already(call)
-    return Response(200, {"Location": f"/{target.bucket}"})
+    headers = {"Location": f"/{target.bucket}"}
+    if creation.removed:
+        headers[_REMOVED_HEADER] = f"{creation.removed} of an earlier bucket"
+    return Response(200, headers)
 
 
 async def _refusal_for_temporary_key(call: S3Call, policy: SessionPolicy) -> S3Error:
@@ -168,10 +183,12 @@ async def _refusal_for_temporary_key(call: S3Call, policy: SessionPolicy) -> S3E
     return S3Error("AccessDenied", why)
 
 
-async def create_if_missing(call: S3Call) -> bool:
-    """Create a bucket with the default settings for the web page. Return False if it exists."""
+async def create_if_missing(call: S3Call) -> Creation:
+    """Create a bucket with the default settings for the web page, unless it exists."""
     _check_name(call.target.bucket)
-    return not await _exists(call) and await _create(call, "", "", needs_object_lock=False)
+    if await _exists(call):
+        return Creation(is_new=False)
+    return await _create(call, "", "", needs_object_lock=False)
 
 
 def _check_name(bucket: str) -> None:
@@ -180,9 +197,11 @@ def _check_name(bucket: str) -> None:
         raise S3Error("InvalidBucketName", why, BucketName=bucket)
 
 
-async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_object_lock: bool) -> bool:
-    """Give the target's bucket its first settings and its marker. Return False if it has a marker already."""
-    await _prepare_settings(call, stored_tags, ownership)
+async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_object_lock: bool) -> Creation:
+    """Give the target's bucket its first settings and its marker. It isn't new if it has a marker already."""
+    removed = await _prepare_settings(call, stored_tags, ownership)
+    if removed:  # Most S3 clients show nothing of a successful response.
+        _log.warning("the new bucket %s doesn't inherit %s of an earlier one", call.target.bucket, removed)
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
     if needs_object_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
@@ -190,8 +209,8 @@ async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_objec
     try:
         await call.commit(Cas(call.target.marker, b"", 0))
     except VersionError:
-        return False
-    return True
+        return Creation(is_new=False, removed=removed)
+    return Creation(is_new=True, removed=removed)
 
 
 async def _needs_object_lock(call: S3Call) -> bool:
@@ -215,26 +234,31 @@ def _exists_already(call: S3Call) -> S3Error:
     return S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=call.target.bucket)
 
 
-async def _prepare_settings(call: S3Call, stored_tags: str, ownership: str) -> None:
-    """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left."""
+async def _prepare_settings(call: S3Call, stored_tags: str, ownership: str) -> str:
+    """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left.
+
+    Return `Creation.removed`.
+    """
     marker = call.target.marker
     upstream = call.sender.upstream
     documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
     new = BucketSettings({name: text for name, text in documents.items() if text})
+    had_lifecycle = False
     for _ in attempts():
         # The settings are read first, so the checksum protects those of a bucket that is being created meanwhile.
         old = await call.settings()
         lifecycle = (await call.rules(call.target)).lifecycle
         if not (old or lifecycle or new):
-            return
+            break
         await upstream.call(MayWrite(marker))
         if await _exists(call):
             if stored_tags:
                 raise _exists_already(call)
-            return
+            break
         try:
             if lifecycle:
                 await upstream.change(SetLifecycle(marker, b""))
+                had_lifecycle = True
             await upstream.change(SetBucket(marker, old.checksum, new.encoded))
         except VersionError:
             continue
@@ -245,7 +269,8 @@ async def _prepare_settings(call: S3Call, stored_tags: str, ownership: str) -> N
                 raise S3Error("AccessDenied", why) from None
             if has_leftovers or stored_tags:  # A writer still gets the bucket, without the ownership.
                 raise
-        return
+        return describe_leftovers(has_policy=POLICY in old.documents, has_lifecycle=had_lifecycle)
+    return describe_leftovers(has_policy=False, has_lifecycle=had_lifecycle)
 
 
 async def head_bucket(call: S3Call) -> Response:

@@ -41,6 +41,7 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.policies import ACCOUNT
 from fileserver.gateway.s3.signatures import headers_in_query
 from fileserver.model.keeping.kept import NULL_ID
+from fileserver.model.s3.buckets import POLICY
 from fileserver.model.s3.links import PATH_PARAMETER
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
@@ -85,7 +86,7 @@ _ROUTES: Final = {
     "DELETE bucket tagging": _Route(partial(delete_document, name=tagging.DOCUMENT)),
     "GET bucket policy": _Route(public_access.get_policy),
     "PUT bucket policy": _Route(public_access.put_policy),
-    "DELETE bucket policy": _Route(partial(public_access.delete_document, name=public_access.POLICY)),
+    "DELETE bucket policy": _Route(partial(public_access.delete_document, name=POLICY)),
     "GET bucket policyStatus": _Route(public_access.get_policy_status),
     "GET bucket publicAccessBlock": _Route(public_access.get_block),
     "PUT bucket publicAccessBlock": _Route(public_access.put_block),

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from fileserver.model import answers, queries
-from fileserver.model.access.users import ANONYMOUS, GET, LEVELS, Author, Rights, User, is_within, matches_hash
+from fileserver.model.access.users import ANONYMOUS, ANYONE, GET, LEVELS, Author, Rights, User, is_within, matches_hash
 from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop, Top
 from fileserver.model.answers import DONE, Answer, Contents, Excerpt, Files
 from fileserver.model.errors import (
@@ -420,9 +420,12 @@ class Reader:
         users = self._store.users.by_name
         name = self._access.user_of(caller)
         user = users.get(name)
+        # Everybody has these permissions, so they are no secret, although only admins can list their user.
+        open_to_all = Rights.of(users[ANYONE].permissions).read if ANYONE in users else ()
         return answers.Status(
             {
                 "write": [each.decode(errors="replace") for each in rights.write],
+                "anyone_reads": [each.decode(errors="replace") for each in open_to_all],
                 "is_admin": rights.has_all,
                 "is_signed_out": bool(users) and not name,
                 "needs_key": user is not None and not user.key and not rights.cover(user.permissions),

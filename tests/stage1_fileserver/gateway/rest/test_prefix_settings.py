@@ -24,6 +24,7 @@ PLAIN = {
     "expiring": False,
     "quota": None,
 }
+BOTH = "the bucket policy and the lifecycle rules"
 CORS = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
 
 
@@ -61,6 +62,15 @@ class Site:
         found = self.ask("GET", f"/left-behind?{urlencode({'from': source, 'to': target})}", user).json
         assert found["is_complete"] == (user == "root")
         return [each["text"] for each in found["settings"]]
+
+    def added(self, source, target, user="root"):
+        found = self.ask("GET", f"/left-behind?{urlencode({'from': source, 'to': target})}", user).json
+        return [each["text"] for each in found["added"]]
+
+    def create_public_and_expiring(self, bucket):
+        self.s3.create_bucket(Bucket=bucket)
+        make_public(self.s3, bucket)
+        expire(self.s3, bucket, "")
 
 
 @pytest.fixture(scope="module")
@@ -149,13 +159,53 @@ def test_creating_a_bucket(site):
 
 
 def test_a_new_bucket_does_not_inherit_the_policy_of_a_deleted_one(site):
-    assert site.ask("PUT", "/buckets/reused").status == 201
-    make_public(site.s3, "reused")
-    expire(site.s3, "reused", "")
+    site.create_public_and_expiring("reused")
     site.root.delete_all("reused/")
     assert site.ask("PUT", "/buckets/reused", "writer").status == 403
-    assert site.ask("PUT", "/buckets/reused").status == 201
+    created = site.ask("PUT", "/buckets/reused")
+    assert (created.status, created.json) == (201, {"removed": BOTH})
     assert "reused/" not in site.settings()
+
+
+def test_create_bucket_says_what_it_has_removed(site):
+    def create():
+        return site.s3.create_bucket(Bucket="again")["ResponseMetadata"]["HTTPHeaders"].get("x-quintet-removed")
+
+    site.create_public_and_expiring("again")
+    assert create() is None
+    site.root.delete_all("again/")
+    assert create() == f"{BOTH} of an earlier bucket"
+    assert "again/" not in site.settings()
+
+
+@pytest.mark.parametrize(("user", "folder"), [("root", "first"), ("owner", "second/inner")])
+def test_mkdir_removes_the_policy_and_the_lifecycle_rules_of_a_deleted_bucket(site, user, folder):
+    bucket = folder.partition("/")[0]
+    site.create_public_and_expiring(bucket)
+    if user == "owner":
+        site.tokens[user] = site.root.users.add(user, admin=[f"{bucket}/"])
+    assert invoke(*site.fs(user), "mkdir", "-p", bucket, f"{bucket}/other").stderr == b""
+    removal = invoke(*site.fs("writer"), "rm", "-r", bucket)
+    assert (removal.returncode, BOTH in removal.stderr.decode()) == (0, True)
+
+    refusal = invoke(*site.fs("writer"), "mkdir", folder)
+    assert refusal.returncode != 0
+    assert f"would inherit {BOTH}" in refusal.stderr.decode()
+    assert not site.root.list(f"{bucket}/")
+    assert site.settings()[f"{bucket}/"] == PLAIN | {"public": "all", "expiring": True}
+
+    done = invoke(*site.fs(user), "mkdir", folder)
+    assert (done.returncode, f"removed {BOTH}" in done.stderr.decode()) == (0, True)
+    assert site.root.exists(f"{folder}/")
+    assert f"{bucket}/" not in site.settings()
+
+
+def test_mkdir_does_not_take_a_bucket_for_deleted_because_its_files_are_hidden(site):
+    site.create_public_and_expiring("shared")
+    site.tokens["tenant"] = site.root.users.add("tenant", admin=["shared/tenant/"])
+    done = invoke(*site.fs("tenant"), "mkdir", "shared/tenant")
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert site.settings()["shared/"] == PLAIN | {"public": "all", "expiring": True}
 
 
 LOCKED = "the locked retention rule for backups/ (30 days)"
@@ -201,6 +251,45 @@ ANNAS_TMP = "the write permission of anna for site/tmp files/"
 )
 def test_what_a_folder_leaves_behind(site, source, target, left):
     assert site.left_behind(source, target) == left
+
+
+@pytest.mark.parametrize("user", ["root", "writer"])
+@pytest.mark.parametrize(
+    ("source", "target", "added"),
+    [
+        ("plain/", "site/", [WWW, TMP]),
+        ("site/a/", "site/www/a/", [WWW]),
+        ("plain/", "site/other/", []),
+        ("site/www/a/", "site/www/b/", []),
+        ("mirror/a/", "site/", []),
+        ("plain/", "paused/", []),
+        ("plain/", "backups/", []),
+    ],
+)
+def test_what_a_target_adds(site, user, source, target, added):
+    assert site.added(source, target, user) == added
+
+
+def test_a_target_that_anyone_may_read_adds_public_access(site):
+    site.root.users.add("anyone", read=["open/"], has_token=False)
+    try:
+        for user in ("root", "writer"):
+            assert site.added("plain/", "open/a/", user) == ["the read permission of anyone for open/"]
+        assert site.added("open/a/", "open/b/") == []
+    finally:
+        site.root.users.remove("anyone")
+
+
+def test_mv_asks_a_person_before_it_publishes_a_folder_but_lets_a_script_deploy(site):
+    for name in ("build/index", "site/www/index"):
+        site.root.write(name, name)
+    status, shown = typed(b"\n", *site.fs("root"), "mv", "build/", "site/www/")
+    assert (status, WWW in shown, "nothing was changed" in shown) == (2, True, True)
+    for source, target in ("site/www/", "replaced/"), ("build/", "site/www/"):
+        done = invoke(*site.fs("writer"), "mv", source, target)
+        assert (done.returncode, WWW in done.stderr.decode()) == (0, True)
+    assert site.root.read("site/www/index").text == "build/index"
+    assert site.settings()["site/"]["public"] == "some"
 
 
 def test_a_folder_that_was_left_out_of_a_rule_loses_that_exception(site):

@@ -17,14 +17,13 @@ from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.model.access.users import GET
 from fileserver.model.health.protection import why_not_tls_only
 from fileserver.model.queries import GetBucket
-from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
+from fileserver.model.s3.buckets import POLICY, TLS_ONLY, BucketSettings
 
 BLOCK_ACLS: Final = "BlockPublicAcls"
 IGNORE_ACLS: Final = "IgnorePublicAcls"
 _BLOCK_POLICY: Final = "BlockPublicPolicy"
 _RESTRICT: Final = "RestrictPublicBuckets"
 _FLAGS: Final = (BLOCK_ACLS, IGNORE_ACLS, _BLOCK_POLICY, _RESTRICT)
-POLICY: Final = "policy"
 BLOCK: Final = "publicAccessBlock"
 """This document consists of the flags that are true, with spaces between them."""
 _BLOCK_ROOT: Final = "PublicAccessBlockConfiguration"

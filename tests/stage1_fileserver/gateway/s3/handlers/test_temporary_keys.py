@@ -174,7 +174,7 @@ def test_a_denied_object_is_denied_as_its_null_version_too(site):
 
 
 def test_creating_a_bucket_only_confirms_one_in_which_the_key_may_put(site):
-    site.files.users.change("anna", write=["missing/"], read=["c/"])
+    site.files.users.change("anna", write=["b/", "missing/"], read=["c/"])
     before = site.files.log()[-1]
     s3 = site.s3(allow("PutObject", "*/in/*"))
     assert error_of(s3.create_bucket, Bucket="b") == "BucketAlreadyOwnedByYou"
