@@ -132,8 +132,9 @@ def test_queued_uploads_may_stop_waiting_for_100_continue(bucket):
     assert_all_stored(bucket, "impatient/")
 
 
-def test_parallel_bulk_deletes_take_little_memory_and_return_it(site, bucket):
-    objects = "".join(f"<Object><Key>logs/2026/part-{number:05}.json</Key></Object>" for number in range(1000))
+@pytest.mark.parametrize("keys", [280, 1000], ids=["arrives with its head", "largest"])
+def test_parallel_bulk_deletes_take_little_memory_and_return_it(site, bucket, keys):
+    objects = "".join(f"<Object><Key>logs/2026/part-{number:05}.json</Key></Object>" for number in range(keys))
     body = f"<Delete>{objects}</Delete>".encode()
     machine = site.machines[0]
     before_bytes = machine.peak_bytes = machine.group.anonymous_bytes()
