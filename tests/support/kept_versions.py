@@ -10,7 +10,7 @@ from tests.support.clusters import noise
 
 def use_kept_versions(client: Client, folder: str) -> None:
     """Edit, rename, delete, revert and purge files under a rule."""
-    client.keep(folder, versions=20)
+    client.keep(folder, versions=20, allow_loss=True)  # Old servers have no preview of the loss.
     for size_bytes in (10, 200_000):
         name = f"{folder}{size_bytes}"
         first = client.write(name, noise(1, size_bytes), attributes={"mode": "0100600", "uid": "7"})

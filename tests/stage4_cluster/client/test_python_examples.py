@@ -152,11 +152,12 @@ except browser.exceptions.ClientError as error:
 ELSEWHERE = [
     ("memcached.md", "FailoverCache"),
     ("memcached.md", "SignedInClient"),
+    ("raft.md", "Messenger"),
     ("s3.md", "import boto3"),
     ("s3-web.md", "generate_presigned_url"),
     ("webhooks.md", "HTTPServer"),
 ]
-"""``memcached/test_memcached_examples.py``, ``test_s3_recipes.py`` and ``test_webhooks.py`` run these."""
+"""``test_memcached_examples.py``, ``test_messenger.py``, ``test_s3_recipes.py`` and ``test_webhooks.py`` run these."""
 EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))

@@ -276,7 +276,7 @@ TTL_SECONDS = 5000
 
 def use_expiry(client: Client, folder: str) -> None:
     """Make the changes that need cluster version 7. Each file ends up with `TTL_SECONDS`."""
-    client.keep(folder)
+    client.keep(folder, allow_loss=True)  # The servers of 0.8.0 have no preview of the loss.
     client.increment(f"{folder}counter", -2, expires_in_seconds=TTL_SECONDS)
     client.increment(f"{folder}counter", 7)
     client.write(f"{folder}preserved", b"first", expires_in_seconds=TTL_SECONDS)
