@@ -1,7 +1,7 @@
 """Metrics for each quota, rule and user.
 
-Everybody can read ``/metrics``, so a label is only a number unless the configuration asks for names: ``#3`` is the
-third in the order of the names. Only the largest of each kind are exported, which bounds the number of time series.
+A private network can read ``/metrics`` without signing in, so these series exist only if the configuration asks for
+names. Only the largest of each kind are exported, which bounds the number of time series.
 """
 
 from __future__ import annotations
@@ -47,19 +47,21 @@ class Rankings:
 
 
 def usage_metrics(store: Store, counts: UserCounts, rankings: Rankings, *, with_names: bool) -> Iterator[Metric]:
-    """Yield the metrics of all three kinds."""
+    """Yield the numbers of quotas and rules, and ``with_names`` the metrics of all three kinds."""
 
     def largest(kind: str, names: SortedList, size: Callable[[Name], float]) -> dict[str, Name]:
         """Return the names to export, by their labels."""
         found = rankings.search(kind, names, size)
-        return {it.decode("utf-8", "backslashreplace") if with_names else f"#{names.index(it) + 1}": it for it in found}
+        return {it.decode("utf-8", "backslashreplace"): it for it in found}
 
     quotas = store.table.quotas
     rules = store.kept.rules.by_prefix
     yield GaugeMetricFamily("quintet_quotas", "The number of quotas.", len(quotas.by_prefix))
+    yield GaugeMetricFamily("quintet_rules", "The number of rules that keep versions.", len(rules))
+    if not with_names:
+        return
     fullest = largest("quotas", quotas.prefixes, lambda prefix: _fullness(quotas.by_prefix[prefix]))
     yield from _quota_metrics(fullest, quotas.by_prefix)
-    yield GaugeMetricFamily("quintet_rules", "The number of rules that keep versions.", len(rules))
     kept = store.kept.usages(sorted(rules)[:MEASURED_RULES_MAX])
     yield from _rule_metrics(largest("rules", SortedList(kept), lambda prefix: kept[prefix][1]), kept)
     busiest = largest("users", store.users.names, lambda name: counts.reads[name] + counts.changes[name])

@@ -140,7 +140,7 @@ def served():
             connection.request("GET", path)
             return connection.getresponse().read().decode()
 
-    with cluster() as running:
+    with cluster(metric_names=True) as running:
         for path, methods in json.loads(get("/openapi.json"))["paths"].items():
             yield from (f"route {path} {key}" for key in methods if key != "parameters")
         get("/", "s3")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -63,10 +64,12 @@ async def test_metrics_have_names_only_if_the_configuration_asks(make_cluster: M
         stored = max(each.prefix for each in client.users.quotas()).decode()
     samples = await scrape(cluster, 1)
     assert ("secret" in await metrics_text(cluster, 1)) == with_names
-    quota, rule, user = (
-        (stored, stored, "secret-user") if with_names else ("#101", "#1", f"#{samples.value('quintet_users'):.0f}")
-    )
-    assert (samples.value("quintet_quotas"), len(samples["quintet_quota_used_bytes"])) == (101, 100)
+    assert (samples.value("quintet_quotas"), samples.value("quintet_rules")) == (101, 1)
+    if not with_names:
+        assert not re.search("quintet_(quota|rule|user)_", await metrics_text(cluster, 1))
+        return
+    quota, rule, user = stored, stored, "secret-user"
+    assert len(samples["quintet_quota_used_bytes"]) == 100
     assert samples.value("quintet_quota_used_bytes", quota=quota) == 300_005
     assert samples.value("quintet_rule_kept_bytes", rule=rule) == 5
     reads, changes = (

@@ -16,7 +16,7 @@ def test_nested_rules_do_not_each_go_through_the_kept_versions() -> None:
         store = new_store()
         run(store, *[keep(b"a" * length) for length in range(1, 30)], *[write(b"a" * 30, b"x")] * (versions + 1))
         metrics = []
-        lines = lines_of(lambda: metrics.extend(usage_metrics(store, UserCounts(), Rankings(), with_names=False)))
+        lines = lines_of(lambda: metrics.extend(usage_metrics(store, UserCounts(), Rankings(), with_names=True)))
         (kept,) = (each for each in metrics if each.name == "quintet_rule_kept_versions")
         assert [sample.value for sample in kept.samples] == [versions] * 29
         return lines
@@ -28,17 +28,17 @@ def test_many_quotas_are_ranked_over_several_scrapes() -> None:
     store, fullest = new_store(), Rankings(ranked_max=200)
 
     def used_files() -> dict[str, float]:
-        metrics = usage_metrics(store, UserCounts(), fullest, with_names=False)
+        metrics = usage_metrics(store, UserCounts(), fullest, with_names=True)
         (used,) = (each for each in metrics if each.name == "quintet_quota_used_files")
         return {sample.labels["quota"]: sample.value for sample in used.samples if sample.value}
 
     for number in reversed(range(500)):
         store.set_quota(Quota(b"%03d/" % number, 0, 10))
     run(store, write(b"150/a", b""), write(b"499/a", b""))
-    first, both = {"#151": 1}, {"#151": 1, "#500": 1}
+    first, both = {"150/": 1}, {"150/": 1, "499/": 1}
     assert [used_files() for _ in range(4)] == [first, first, both, both]
     store.set_quota(Quota(b"150/", 0, 0))
-    assert used_files() == {"#499": 1}
+    assert used_files() == {"499/": 1}
 
 
 def test_many_users_are_ranked_over_several_scrapes() -> None:
@@ -46,8 +46,8 @@ def test_many_users_are_ranked_over_several_scrapes() -> None:
     counts.reads[b"admin"] = 7
 
     def reads() -> dict[str, float]:
-        metrics = usage_metrics(store, counts, rankings, with_names=False)
+        metrics = usage_metrics(store, counts, rankings, with_names=True)
         (requests,) = (each for each in metrics if each.name == "quintet_user_requests")
         return {sample.labels["user"]: sample.value for sample in requests.samples if sample.value}
 
-    assert [reads() for _ in range(4)] == [{}, {}, {"#501": 7}, {"#501": 7}]
+    assert [reads() for _ in range(4)] == [{}, {}, {"admin": 7}, {"admin": 7}]
