@@ -1,4 +1,5 @@
 # secure.yml has TLS and users. This file is for a cluster that you configure by hand, and has neither.
+# With --open, anybody who can reach the servers can read and change all files.
 #
 # Five servers on one machine, with the same ports as those of bin/start_cluster. In the checkout:
 #
@@ -36,27 +37,27 @@ services:
     build:
       context: ../..
       dockerfile: deploy/container/Containerfile
-    command: --id 1 --wait
+    command: --id 1 --wait --open
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:8180:8180", "127.0.0.1:8380:8380"]
     volumes: ["data-1:/var/lib/quintet"]
   quintet-2:
     <<: *server
-    command: --id 2 --wait
+    command: --id 2 --wait --open
     ports: ["127.0.0.1:8081:8080", "127.0.0.1:8181:8180", "127.0.0.1:8381:8380"]
     volumes: ["data-2:/var/lib/quintet"]
   quintet-3:
     <<: *server
-    command: --id 3 --wait
+    command: --id 3 --wait --open
     ports: ["127.0.0.1:8082:8080", "127.0.0.1:8182:8180", "127.0.0.1:8382:8380"]
     volumes: ["data-3:/var/lib/quintet"]
   quintet-4:
     <<: *server
-    command: --id 4 --wait
+    command: --id 4 --wait --open
     ports: ["127.0.0.1:8083:8080", "127.0.0.1:8183:8180", "127.0.0.1:8383:8380"]
     volumes: ["data-4:/var/lib/quintet"]
   quintet-5:
     <<: *server
-    command: --id 5 --wait
+    command: --id 5 --wait --open
     ports: ["127.0.0.1:8084:8080", "127.0.0.1:8184:8180", "127.0.0.1:8384:8380"]
     volumes: ["data-5:/var/lib/quintet"]
 

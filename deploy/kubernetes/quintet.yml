@@ -1,4 +1,5 @@
 # secure.yml has TLS and users. This file is for a cluster that you configure by hand, and has neither.
+# With --open, anybody who can reach the servers can read and change all files.
 #
 # Five servers, for Kubernetes 1.28 or newer. Push the image of deploy/container/Containerfile to your registry, put its name
 # below, and run this in the checkout:
@@ -128,7 +129,7 @@ spec:
         - name: quintet
           image: quintet
           terminationMessagePolicy: FallbackToLogsOnError # `kubectl describe pod` then says why a server has stopped.
-          args: ["--id", "$(SERVER_ID)"]
+          args: ["--id", "$(SERVER_ID)", "--open"]
           env:
             - name: SERVER_ID
               valueFrom:

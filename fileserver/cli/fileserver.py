@@ -43,11 +43,12 @@ from fileserver.cli.fileserver_setup import init, join
 from fileserver.cli.joining import load_with_server
 from fileserver.client.options import setting
 from fileserver.config import Address, ClusterConfig, ConfigError, ServerConfig, load_config
-from fileserver.config.addresses import is_host, is_loopback
+from fileserver.config.addresses import is_host
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.durable_file import make_server_directory
 from fileserver.host.logs import server_log
 from fileserver.host.ports import binding
+from fileserver.host.ports.perimeter import OPEN_VARIABLE
 from fileserver.host.process import collector, heap, shutdown
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
@@ -59,7 +60,6 @@ from fileserver.platforms.machine import disable_huge_pages
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, restarting, stop_reason
 from fileserver.server.directory.quarantine import REPLACED_NAME, Replaced
-from fileserver.server.exposure import SILENCE
 from fileserver.server.server import Provision, serve
 from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, data_directory, own_server
 from fileserver.store.tables.files.packed.pages import CorruptPage
@@ -118,7 +118,9 @@ class ServerProgram(ProgramGroup):
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
 @click.option("--check-config", is_flag=True, help="Only check the configuration, certificates, file access and ports.")
 @click.option("--alone", is_flag=True, help="Run a single server that keeps its files in memory only.")
-@click.option("--open", "is_open", is_flag=True, help="Don't warn if anybody on the network can use the files.")
+@click.option(
+    "--open", "is_open", is_flag=True, help="Serve other machines even without users, and don't warn about missing TLS."
+)
 @click.option("--host", help=f"With --alone: address to listen on.  [default: {ALONE_AT.host}]")
 @click.option("--port", type=click.IntRange(1, 65535), help=f"With --alone: client port.  [default: {ALONE_AT.port}]")
 @click.pass_context
@@ -218,8 +220,7 @@ def standalone(context: click.Context) -> None:
         )
     if not is_host(listen):
         raise click.UsageError(f"--listen: {listen!r} is not a host name or IP address")
-    # The warning about open ports goes by cluster.json, which names all interfaces wherever the server listens.
-    prepare_process(is_open=options["is_open"] or is_loopback(listen))
+    prepare_process(is_open=options["is_open"])
     try:
         settings = environment.read_environment()
         config = volume.open_volume(directory, settings, partial(print, file=sys.stderr))
@@ -290,7 +291,7 @@ def prepare_process(*, is_open: bool) -> None:
     heap.reuse_buffers()
     gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.
     if is_open:
-        os.environ[SILENCE] = "1"
+        os.environ[OPEN_VARIABLE] = "1"
 
 
 def await_permission(place: Path) -> None:

@@ -14,10 +14,10 @@ from fileserver.cli.common import CONTEXT_SETTINGS, PathOption, Program, fail
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.config.addresses import DEFAULT_PORT
 from fileserver.host.logs.line_writer import LineWriter
+from fileserver.host.ports.perimeter import OPEN_VARIABLE
 from fileserver.host.process import shutdown
 from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare, prepare_resizing
 from fileserver.local_cluster.supervisor import supervise
-from fileserver.server.exposure import SILENCE
 
 DEFAULT_NODES: Final = 5
 DEFAULT_HOST: Final = "127.0.0.1"
@@ -38,7 +38,9 @@ DEFAULT_HOST: Final = "127.0.0.1"
 )
 @click.option("--host", help=f"Address to listen on.  [default: {DEFAULT_HOST}]")
 @click.option("--tls", is_flag=True, help="Encrypt all connections, with certificates generated in DIR/certificates.")
-@click.option("--open", "is_open", is_flag=True, help="Don't warn if anybody on the network can use the files.")
+@click.option(
+    "--open", "is_open", is_flag=True, help="Serve other machines even without users, and don't warn about missing TLS."
+)
 def main(nodes: int | None, directory: Path, port: int | None, host: str | None, tls: bool, is_open: bool) -> None:
     """Start a cluster of file servers on this machine, one process each, and stay in the foreground.
 
@@ -55,7 +57,7 @@ def main(nodes: int | None, directory: Path, port: int | None, host: str | None,
     DIR/server-i/pid.
     """
     if is_open:
-        os.environ[SILENCE] = "1"
+        os.environ[OPEN_VARIABLE] = "1"
     try:
         config = prepare(directory, RequestedCluster(nodes, host, port, tls, s3=True), new_cluster)
         wanted = None if nodes is None else prepare_resizing(directory, config, nodes)

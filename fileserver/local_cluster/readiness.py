@@ -10,7 +10,6 @@ refuse newer commands.
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from typing import Any, Final
@@ -21,6 +20,7 @@ import trio
 from fileserver.client.errors import ClientError
 from fileserver.client.session import Driver, Session, async_driver, expect
 from fileserver.config import Address, ClusterConfig
+from fileserver.host.ports.perimeter import is_open
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
 from fileserver.model.errors import Reason
@@ -28,7 +28,7 @@ from fileserver.model.health.problems import awaiting_upgrade, named
 from fileserver.model.queries import GetStatus
 from fileserver.protocol.error_parser import parse_failure
 from fileserver.protocol.requests import Quit
-from fileserver.server.exposure import SILENCE, why_exposed
+from fileserver.server.exposure import why_exposed
 
 PROBE_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.05
@@ -67,7 +67,7 @@ async def wait_until_ready(config: ClusterConfig, report: Callable[[str], None])
     details = [f"server {leader} leads", f"files: {statuses[leader]['files']}"]
     if behind := catch_up.described():
         details.append(behind)
-    if not os.environ.get(SILENCE):
+    if not is_open():
         has_users = bool(statuses[leader].get("users"))
         if why := why_exposed(config, has_users=has_users):
             report(f"warning: {why}")

@@ -24,6 +24,7 @@ import trio
 from fileserver.client import ClientError
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.host.durable_file import make_server_directory
+from fileserver.host.ports.perimeter import is_open
 from fileserver.host.process import shutdown
 from fileserver.host.process.programs import how_it_ended, program
 from fileserver.local_cluster import registry
@@ -225,6 +226,8 @@ class _Supervisor:
             return
         config_file = str(cluster.directory.resolve() / CONFIG_NAME)
         command = [program("fileserver"), "--config", config_file, "--id", str(server_id)]
+        if is_open():
+            command.append("--open")
         was_stopped = reason is StopReason.CLIENT
         if was_stopped:
             self._report(f"server {server_id} was stopped by a client")

@@ -133,6 +133,10 @@ class Reason(Enum):
     WRONG_TOKEN = "there is no such user, or the token is wrong"
     MEMBERS_RESTRICTED = "the members are restricted to the operator: run bin/fs members on a server's machine, as root"
     SIGN_IN_FIRST = "sign in first: auth <user> <token>"
+    NO_USERS = (
+        "this cluster has no users, so it serves only its own machines, and no proxy: "
+        "add users there with bin/fs users add, or start the server with --open"
+    )
 
     # Limits
     RATE_LIMIT = "{} may send {} requests per second to each server"
@@ -175,6 +179,7 @@ class Reason(Enum):
     SUSPENDED = "this server was suspended, and the request may be old: send it again"
     EARLIER_TIMEOUT = "an earlier request on this connection was not answered in time"
     STOPPING = "the server is stopping; try another one"
+    UNAVAILABLE = "the cluster can't serve this request at the moment"
     BUG = "this is a bug in the server, which has logged it in server.log"
 
     # The request isn't possible here

@@ -22,6 +22,11 @@ class Relay:
     server_id: int
     request: bytes
 
+    @property
+    def is_for_status(self) -> bool:
+        """Whether it asks for a status, which needs no permission."""
+        return self.request.strip() in (b"status", b"status-disk")
+
 
 @value
 class Begin:

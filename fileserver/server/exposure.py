@@ -1,14 +1,27 @@
-"""Warns about servers whose files anybody on the network can read and change."""
+"""What a server says at its start if other machines can reach it, but it lacks users or encryption."""
 
 from __future__ import annotations
 
-from fileserver.config import ClusterConfig
-from fileserver.config.addresses import is_loopback
+from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.config.addresses import is_loopback, resolve
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.process.programs import as_typed
 
-SILENCE = "QUINTET_OPEN"
-"""The environment variable for the option ``--open``, which the servers of a local cluster inherit."""
+UPGRADE_WOULD_LOCK_OUT = (
+    "an earlier release last ran this server, whose cluster has no users, and this release would refuse its clients on "
+    "other machines. Start it with --open to keep serving them. Or go back to the earlier release, and add users "
+    "first: the data is unchanged"
+)
+
+
+def may_have_remote_clients(config: ClusterConfig, listening: ServerConfig) -> bool:
+    """Return whether other machines can use any of a server's ports without a certificate. This blocks."""
+    for port, address in listening.addresses.items():
+        tls = config.tls_of(port)
+        needs_certificate = tls is not None and tls.client_cert == "required" and not tls.allow_plain
+        if port != "peer" and not needs_certificate and not all(map(is_loopback, resolve(address.host) or ["*"])):
+            return True
+    return False
 
 
 def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
@@ -32,5 +45,6 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
         fixes.append(as_typed("encrypt connections with bin/start_cluster --tls, or with bin/fs certificates DIR"))
     if not fixes:
         return None
-    what = "read and change all files" if not has_users else "read what is sent"
-    return f"anybody on the network can {what}: {'; '.join(fixes)}; or say that it is meant to be so with --open"
+    if not has_users:
+        return f"other machines are refused, since there are no users: {'; '.join(fixes)}; or serve anybody with --open"
+    return f"anybody on the network can read what is sent: {fixes[0]}; or say that it is meant to be so with --open"

@@ -120,9 +120,15 @@ class Member:
 
 
 async def open_member(
-    stack: AsyncExitStack, config: ClusterConfig, server_id: int, directory: Path, listen_on: Address
+    stack: AsyncExitStack,
+    config: ClusterConfig,
+    server_id: int,
+    directory: Path,
+    listen_on: Address,
+    *,
+    needs_users: bool,
 ) -> Member:
-    """Recover a server from its directory. The stack closes what this opens."""
+    """Recover a server from its directory. The stack closes what this opens. See `recover` for ``needs_users``."""
     await run_in_thread(state_check.remove_damaged, directory)
     recorded = members_file.read(directory, config)
     members = first_members(recorded, config)
@@ -143,7 +149,7 @@ async def open_member(
         wake=loop.wake,
         log=_log_event,
     )
-    store, storage, node = await recover(config, server_id, directory, make_node)
+    store, storage, node = await recover(config, server_id, directory, make_node, needs_users=needs_users)
     stack.callback(storage.close)
     transport.set_cluster_id(await run_in_thread(identity.proven_cluster_id, storage, node))
     # A server that has lost its disk may know only the members of long ago.

@@ -28,6 +28,7 @@ from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.indexer import index_history
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.service.access import AccessControl
+from fileserver.server.service.member_finder import MemberFinder
 from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 
@@ -103,6 +104,7 @@ class Ports:
         node = member.node
         runtime = member.runtime
         Relays(service, node, nursery, self._stop_server).start()
+        service.is_member_machine = MemberFinder(member.backend.status, nursery).ask
         nursery.start_soon(self._clients.run_loop, member.backend.turn, node.deadline_us)
         nursery.start_soon(pruner_for(service, node, runtime, member.backend.date).run)
         nursery.start_soon(self.gateway.domains.follow, self._domains_at_start, self._snapshot_domains)

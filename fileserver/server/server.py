@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
@@ -16,15 +15,17 @@ import trio
 
 from fileserver.build import build_id
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
+from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.ports.binding import listen
+from fileserver.host.ports.perimeter import is_open
 from fileserver.host.process.shutdown import stop_in_order
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.versions import RELEASED_VERSION, UNRELEASED_VARIABLE
 from fileserver.server.directory import identity, last_state, stop_reason
-from fileserver.server.directory.operator_token_writer import write_operator_token
+from fileserver.server.directory.operator_token_writer import was_run_by_earlier_release, write_operator_token
 from fileserver.server.directory.quarantine import Replaced
 from fileserver.server.directory.stop_reason import StopReason
-from fileserver.server.exposure import SILENCE, why_exposed
+from fileserver.server.exposure import may_have_remote_clients, why_exposed
 from fileserver.server.frontends.limits import raise_open_files_limit
 from fileserver.server.member import Member, open_member
 from fileserver.server.ports import Ports
@@ -60,7 +61,8 @@ async def serve(
         task_status: reports that the server serves, with a function that tells whether a client has stopped it.
 
     Raises:
-        ConfigError: there is no such server, or the data in the directory belongs to a cluster of other servers.
+        ConfigError: there is no such server, the data in the directory belongs to a cluster of other servers, or an
+            upgrade would lock out the clients of a cluster without users.
         StorageError: the directory can't be used, its data is damaged or has been replaced, or the disk failed.
         OSError: an address can't be listened on.
     """
@@ -69,7 +71,9 @@ async def serve(
     started_at = trio.current_time()
     stopped_by_client = trio.Event()
     async with stop_in_order() as stop_requested, AsyncExitStack() as stack:
-        member = await open_member(stack, config, server_id, directory, listening.peer)
+        # Provisioning adds a user before the first client is served.
+        needs_users = provision is None and await run_in_thread(_could_lose_clients, config, directory, listening)
+        member = await open_member(stack, config, server_id, directory, listening.peer, needs_users=needs_users)
         store = member.backend.store
         await run_in_thread(opened)
         operator_token = await run_in_thread(write_operator_token, directory)
@@ -86,7 +90,7 @@ async def serve(
                 why = f"{UNRELEASED_VARIABLE} is set, so later builds may be unable to open this data"
                 _log.warning("unreleased formats are enabled", extra={"why": why})
             task_status.started(stopped_by_client.is_set)
-            if not os.environ.get(SILENCE):
+            if not is_open():
                 nursery.start_soon(_warn_if_exposed, member, listening)
 
             await stop_requested.wait()
@@ -103,6 +107,11 @@ async def serve(
             nursery.cancel_scope.cancel()
             identity.record_cluster_id(directory, member.node.replica)
             last_state.record(directory, store, member.node.replica)
+
+
+def _could_lose_clients(config: ClusterConfig, directory: Path, listening: ServerConfig) -> bool:
+    """Return whether this start is an upgrade after which, without users, clients on other machines are refused."""
+    return not is_open() and was_run_by_earlier_release(directory) and may_have_remote_clients(config, listening)
 
 
 async def _finishes_before(event: trio.Event, work: Callable[[], Awaitable[None]]) -> bool:
@@ -134,8 +143,10 @@ async def _listen(address: Address | None) -> Sequence[socket.socket]:
 
 
 async def _warn_if_exposed(member: Member, listening: ServerConfig) -> None:
-    """Log a warning if everybody can use the files, once this server knows the users."""
+    """Log a warning if users or encryption are missing, once this server knows the users."""
     await member.wait_until_recent()
-    reachable = attrs.evolve(member.config, servers=(*member.config.servers, listening))
+    # A standalone server's configuration names all interfaces, wherever it listens.
+    configured = () if member.config.cluster == STANDALONE_CLUSTER_NAME else member.config.servers
+    reachable = attrs.evolve(member.config, servers=(*configured, listening))
     if why := why_exposed(reachable, has_users=bool(member.backend.store.users.by_name)):
         _log.warning("not protected", extra={"why": why})

@@ -63,7 +63,9 @@ class Opening:
                 return None
             content = wire.decrypt(tls, self._take_input())
         if not tls.has_failed:
-            wire.certified_user = user_of(tls.session.getpeercert() or {})
+            certificate = tls.session.getpeercert() or {}
+            wire.has_certificate = bool(certificate)
+            wire.certified_user = user_of(certificate)
         return content
 
     async def _wait_for_input(self) -> bool:

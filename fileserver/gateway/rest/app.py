@@ -13,6 +13,7 @@ from fileserver.client.errors import DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.http.perimeter import Perimeter, as_shown_to
 from fileserver.gateway.rest import cors, idempotency, problems, request_rules, wrong_port
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
 from fileserver.gateway.rest.authentication import Authenticator, admit_change, principal_of
@@ -39,6 +40,7 @@ from fileserver.gateway.rest.routes import (
 )
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, PageFiles
+from fileserver.gateway.rest.strangers import INTERNAL_PATHS, MONITORING_PATHS, Strangers
 from fileserver.gateway.rest.transaction_steps import body_limit
 from fileserver.gateway.s3.signatures import has_s3_signature
 from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
@@ -74,16 +76,19 @@ class RestApi:
         probe: Callable[[Request], Awaitable[Response]],
         tls: SSLContext | None = None,
         access_generation: Callable[[], int | None] = lambda: None,
+        perimeter: Perimeter | None = None,
     ) -> None:
         """``probe`` answers the probes. ``tls`` is for connections to other servers.
 
         ``access_generation`` changes whenever permissions do, and is 0 while everybody may write something. Without it,
-        nothing about them is cached.
+        nothing about them is cached. Without a ``perimeter``, the cluster is taken to have users.
         """
         self._access_generation: Final = access_generation
         self._upstreams: Final = upstreams
         self._guard: Final = guard
         self._probe: Final = probe
+        self._perimeter: Final = perimeter or Perimeter(upstreams, lambda: True, is_open=False)
+        self._strangers: Final = Strangers(upstreams, self._perimeter)
         self._s3_address: Final = config.server(server_id).s3
         self._authenticator: Final = Authenticator(upstreams)
         page = PageFiles()
@@ -132,7 +137,7 @@ class RestApi:
                 "POST": self._authenticator.sign_in,
                 "DELETE": self._authenticator.sign_out,
             },
-            "/openapi.json": _readable(_describe),
+            "/openapi.json": _readable(self._describe),
             "/": _readable(page.index),
             "/page/*": _readable(page.file),
             "/rights": _readable(overviews.rights),
@@ -172,18 +177,28 @@ class RestApi:
         response = None
         if self._own_origin(request):
             response = cors.preflight(request)
-        if response is None:
-            response = await self._route(request, path)
-        return self._finished(response, request)
+        if response is not None:
+            return self._finished(response, request)
+        if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
+            return self._finished(await self._answer_probe(request, path), request)
+        if path in INTERNAL_PATHS:
+            await self._strangers.check(request)
+        if self._perimeter.may_refuse(request) and path not in MONITORING_PATHS:
+            await self._perimeter.admit(request)
+        return self._finished(await self._route(request, path), request)
 
     def error_response(self, error: Exception, request: Request | None) -> Response:
         """See `Api`."""
-        return self._finished(problems.response_for(error, request), request)
+        return self._finished(problems.response_for(as_shown_to(request, error), request), request)
+
+    async def _answer_probe(self, request: Request, path: str) -> Response:
+        if path in INTERNAL_PATHS and request.method != "OPTIONS":
+            await self._strangers.check(request)
+        response = await self._probe(request)
+        return await self._strangers.shown(request, response) if path in probes.READINESS_PATHS else response
 
     async def _route(self, request: Request, path: str) -> Response:
         method = request.method
-        if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
-            return await self._probe(request)
         route = self._route_of(request, path)
         handlers = self._routes.get(route)
         if handlers is None:
@@ -213,13 +228,18 @@ class RestApi:
             upstream.forget_writer()
             raise await self._authenticator.problem_for(error, request) from None
         except NotAppliedError as error:
-            if not isinstance(error.error, Redirect):
+            if not isinstance(error.error, Redirect) or as_shown_to(request, error) is not error:
                 raise
             if status := await self._upstreams.status():
                 for server in status.servers:
                     if server.client == error.error.address:
                         return Response(HTTPStatus.TEMPORARY_REDIRECT, {"Location": request.url_at(server.http)})
             raise
+
+    async def _describe(self, request: Request, _upstream: Upstream) -> Response:
+        if await self._strangers.may_see_details(request):
+            return json_response(DESCRIPTION, "no-cache")
+        return json_response(DESCRIPTION | {"info": DESCRIPTION["info"] | {"version": "undisclosed"}}, "no-cache")
 
     def _route_of(self, request: Request, path: str) -> str:
         if path.startswith("/users/"):
@@ -278,7 +298,3 @@ async def _post_to_file(request: Request, upstream: Upstream, size_max: int) -> 
     if "incr" in given:
         return await counters.increment(request, upstream)
     return await files.append(request, upstream, size_max)
-
-
-async def _describe(_request: Request, _upstream: Upstream) -> Response:
-    return json_response(DESCRIPTION, "no-cache")

@@ -140,6 +140,13 @@ def _unauthorized(request: Request, detail: str) -> Problem:
     return Problem(HTTPStatus.UNAUTHORIZED, detail, headers)
 
 
+def sign_in_needed(request: Request) -> Problem:
+    """Return the problem of a stranger who asks for the cluster's details."""
+    if principal_of(request).sign_in:
+        return _unauthorized(request, _WRONG_TOKEN)
+    return _unauthorized(request, f"through a proxy or from a public address, this is only for users; {_HOW}")
+
+
 def _uses_https(request: Request) -> bool:
     """Return whether the browser does, perhaps only as far as a proxy. A client that lies only restricts its cookie."""
     headers = request.headers

@@ -28,6 +28,7 @@ from fileserver.client.errors import ClientError, DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.http.perimeter import Perimeter, as_shown_to
 from fileserver.gateway.s3 import minio_extensions, sts
 from fileserver.gateway.s3.api import cross_site
 from fileserver.gateway.s3.api.buckets import REGION
@@ -77,8 +78,13 @@ class S3Api:
         rule_generation: Callable[[], int] = lambda: 0,
         probe: Callable[[Request], Awaitable[Response]] | None = None,
         are_disks_encrypted: Callable[[], bool] = lambda: False,
+        perimeter: Perimeter | None = None,
     ) -> None:
-        """See :mod:`fileserver.gateway.s3.bucket_rules` for ``rule_generation``. ``probe`` answers MinIO's probes."""
+        """See :mod:`fileserver.gateway.s3.bucket_rules` for ``rule_generation``. ``probe`` answers MinIO's probes.
+
+        Without a ``perimeter``, the cluster is taken to have users.
+        """
+        self._perimeter: Final = perimeter or Perimeter(upstreams, lambda: True, is_open=False)
         self._probe: Final = probe
         self._are_disks_encrypted: Final = are_disks_encrypted
         self._rules: Final = RuleCache(rule_generation)
@@ -102,6 +108,7 @@ class S3Api:
         # A browser shows its certificate whichever page has caused the request.
         request.is_from_other_site = True
         request.certified_user = b""
+        request.has_certificate = False
         try:
             response = await self._answer(request)
         except Exception as error:  # noqa: BLE001 - the page has to be able to read any error
@@ -113,6 +120,8 @@ class S3Api:
         origins = self._guard.origins
         host = request.headers.get("host", "")
         await self._guard.check(partial(origins.s3_host_refusal, host))
+        if self._perimeter.may_refuse(request):
+            await self._perimeter.admit(request)
         if "x-amz-account-id" in request.headers and request.raw_path.startswith(_CONTROL_PATH):
             return _refuse_s3_control(request)
         if bucket := origins.bucket_in(host):
@@ -132,6 +141,7 @@ class S3Api:
 
     def error_response(self, error: Exception, request: Request | None) -> Response:
         """See `Api`."""
+        error = as_shown_to(request, error)
         match error:
             case NotAppliedError(error=Redirect(leader)) if request is not None:
                 found = self._redirect(leader, request) or translated(error)

@@ -16,6 +16,8 @@ The S3 port answers MinIO's probes: ``/minio/health/live`` like ``/livez``, and 
 ``cluster/read`` like ``/readyz``. Reads need a majority, as changes do. ``cluster?maintenance=true`` asks whether the
 server can be stopped, and gets 412 if the other connected voters are no majority.
 
+Strangers (:mod:`fileserver.host.ports.perimeter`) get `only_readiness`, and neither the status nor the metrics.
+
 This module uses no networking library, since both the server and the gateway import it.
 """
 
@@ -29,6 +31,7 @@ from urllib.parse import unquote_to_bytes
 
 from fileserver.host.http.errors import MEDIA_TYPE, Problem
 from fileserver.host.http.responses import Response
+from fileserver.model.errors import Reason
 from fileserver.model.health.problems import problems_of
 from fileserver.model.health.status import ServerStatus, public_part
 
@@ -36,6 +39,7 @@ Status = Callable[[], Mapping[str, Any]]
 Metrics = Callable[[], str]
 
 PATHS: Final = ("/health", "/livez", "/readyz", "/status", "/metrics")
+READINESS_PATHS: Final = frozenset({"/health", "/livez", "/readyz"})
 RETRY_SECONDS: Final = 2
 READ_ONLY = "read-only: disks are full; changes other than deletes are refused until there is space"
 MEMORY_FULL = "memory is nearly full; files can only be read and deleted until there is more"
@@ -90,6 +94,23 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
             lines += [f"{problem.severity}: {problem}" for problem in problems_of(now)]
         return text_response(code, "".join(f"{line}\n" for line in lines))
     return text_response(HTTPStatus.OK, f"{json.dumps(now.json, indent=1)}\n", {"Content-Type": "application/json"})
+
+
+def only_readiness(response: Response) -> Response:
+    """Return the response to a probe without its explanation."""
+    if response.status == HTTPStatus.METHOD_NOT_ALLOWED or not response.body:
+        return response
+    texts: dict[int, str] = {HTTPStatus.OK: "ok\n", HTTPStatus.PRECONDITION_FAILED: "this server is needed\n"}
+    return text_response(response.status, texts.get(response.status, "not ready\n"), response.headers)
+
+
+def respond_to_stranger(method: bytes, raw_path: bytes, status: Status) -> Response:
+    """Return the response to a stranger while there is no gateway, without which nobody can sign in."""
+    if method == b"OPTIONS" or unquote_to_bytes(raw_path).decode("latin-1") in READINESS_PATHS:
+        response = respond(method, raw_path, status, str)
+        return response if method == b"OPTIONS" else only_readiness(response)
+    retry = {"Retry-After": str(RETRY_SECONDS)}
+    return response_for(Problem(HTTPStatus.SERVICE_UNAVAILABLE, Reason.UNAVAILABLE.text(), retry))
 
 
 def _readiness(status: ServerStatus, gateway_trouble: str) -> str:

@@ -13,6 +13,7 @@ import trio
 
 from fileserver.config import ClusterConfig
 from fileserver.host.logs.server_log import LOG_NAME
+from fileserver.host.ports.perimeter import OPEN_VARIABLE
 from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.preload import Controls
 from fileserver.local_cluster.directory import CONFIG_NAME, server_directory
@@ -96,6 +97,7 @@ class Servers(LocalCluster):
         self.expected_to_end.discard(server_id)
         notes = self._notes(server_id)
         environment = {**os.environ, **self.controls[server_id].environment()}
+        environment[OPEN_VARIABLE] = "1"  # With network namespaces, the clients are on another machine.
         directory = self.directory_of(server_id)
         host = self._network.addresses(server_id).peer.host
         with (notes / "output").open("ab") as output, self._network.network_of(server_id):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import TypeAlias
 
 import trio
 
-from fileserver.config import ClusterConfig
+from fileserver.config import ClusterConfig, ConfigError
 from fileserver.host.process import collector, memory_shares
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.directory import data_loss, identity, last_state, lost_log, members_file
@@ -19,6 +20,7 @@ from fileserver.server.directory.full_disk import retry_without_reserve
 from fileserver.server.directory.members_file import first_members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
+from fileserver.server.exposure import UPGRADE_WOULD_LOCK_OUT
 from fileserver.store.store import Store
 from fileserver.store.tables.files.packed.pages import CorruptPage
 from fileserver.store.tables.files.packing_limits import PackingLimits
@@ -41,12 +43,12 @@ MakeNode: TypeAlias = Callable[[Storage, Recovered, StoreMachine], Node]
 
 
 async def recover(
-    config: ClusterConfig, server_id: int, directory: Path, make_node: MakeNode
+    config: ClusterConfig, server_id: int, directory: Path, make_node: MakeNode, *, needs_users: bool = False
 ) -> tuple[Store, Storage, Node]:
     """Open the directory and load its newest intact snapshot. The node applies the log once there is a leader.
 
     Raises:
-        ConfigError: the data belongs to a cluster of other servers.
+        ConfigError: the data belongs to a cluster of other servers, or the server ``needs_users`` and has none.
         StorageError: the directory can't be used, a single server has lost data, or the log replays differently.
     """
     damaged: list[Path] = []
@@ -57,6 +59,8 @@ async def recover(
         store = Store(History(config.history_bytes), packing=PackingLimits.within(memory_shares.UNPACKED_FILES.here()))
         try:
             _verify_replay(config, storage, recovered)
+            if needs_users:
+                _require_users(config, storage, recovered)
             with collector.loading():
                 return store, storage, make_node(storage, recovered, StoreMachine(store))
         except SnapshotCorrupt as error:
@@ -135,6 +139,18 @@ def _verify_replay(config: ClusterConfig, storage: Storage, recovered: Recovered
     _log.info("checking that this build replays the log correctly", extra={"previous": expected.build})
     stretches = _read_log(storage, recovered, expected.position.index)
     replay(storage.snapshots, snapshot, stretches, expected=expected, history_bytes=config.history_bytes)
+    gc.collect()  # There may not be enough memory for two stores.
+
+
+def _require_users(config: ClusterConfig, storage: Storage, recovered: Recovered) -> None:
+    """Raise ConfigError if the data has no users. The node would find that out only after it has joined the others."""
+    if recovered.snapshot is None and not recovered.stretches:
+        return  # An empty disk says nothing about the cluster.
+    stretches = _read_log(storage, recovered, sys.maxsize)
+    store, replica = replay(storage.snapshots, recovered.snapshot, stretches, history_bytes=config.history_bytes)
+    if not store.users.by_name:
+        raise ConfigError("", UPGRADE_WOULD_LOCK_OUT)
+    del store, replica
     gc.collect()  # There may not be enough memory for two stores.
 
 

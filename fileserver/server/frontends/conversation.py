@@ -52,6 +52,7 @@ from fileserver.server.service.uploads.staging_memory import MEMORY_FULL
 from fileserver.store.tables.files.packed.pages import CorruptPage
 
 SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
+NO_USERS: Final = Denied(Reason.NO_USERS)
 _REFUSALS: Final = (Denied, Busy, NotApplied, Invalid)
 _UNREADABLE: Final = NotApplied(Reason.CONTENT_DAMAGED)
 _EARLIER_TIMEOUT: Final = NotApplied(Reason.EARLIER_TIMEOUT)
@@ -79,6 +80,8 @@ class Conversation(Generic[RequestT]):
         self._notify: Final = notify
         self.account: Final = Account()
         self.address: Final = address
+        self.needs_users = False
+        """Whether the client is served only if the cluster has users, because it is on another machine."""
         self.keeps_access = False
         self.author: Author | None = None
         self.denied_clients: dict[bytes, None] = {}
@@ -124,6 +127,10 @@ class Conversation(Generic[RequestT]):
         """Return roughly how much memory the names and the content of a request take."""
         raise NotImplementedError
 
+    def _is_for_everybody(self, _request: RequestT) -> bool:
+        """Return whether other machines may send a request even to a cluster without users."""
+        return False
+
     # Turns
 
     def receive(self, data: bytes) -> None:
@@ -161,7 +168,10 @@ class Conversation(Generic[RequestT]):
                 elif self._queries:
                     self._answer_queries()
                 elif self.input.requests:
-                    self._begin_group(budget - account.cost)
+                    if self.needs_users and self.is_shut_out and not self._is_for_everybody(self.input.requests[0]):
+                        self._screen_machine()
+                    else:
+                        self._begin_group(budget - account.cost)
                 elif self.input.is_unparsed:
                     if not self.input.parse():
                         self._handle_incomplete_request()
@@ -198,6 +208,8 @@ class Conversation(Generic[RequestT]):
         elif (received_bytes := parser.large_content_bytes) is None:
             if parser.discards_large_content and self._service.access.must_sign_in(self):
                 self.end_with(SIGN_IN_FIRST)
+        elif self.is_shut_out:
+            self._screen_machine()
         elif self._service.access.must_sign_in(self) or (
             not self._service.access.may_write(self) and parser.announced()
         ):
@@ -209,18 +221,54 @@ class Conversation(Generic[RequestT]):
         elif not self.input.collect(received_bytes):
             self.end_with(MEMORY_FULL)
 
-    def _screen(self, deny: Callable[[], None]) -> None:
-        """Pause the input until a read barrier has passed. Then call ``deny`` if the sender still may write nothing."""
+    @property
+    def is_shut_out(self) -> bool:
+        """Whether the client `needs_users`, and this server knows of none."""
+        return self.needs_users and not self._service.store.users.by_name
+
+    def _screen_machine(self) -> None:
+        """Pause the input, and end the conversation unless the client is on a member's machine or there are users.
+
+        A server that has just started knows no users until it has caught up, so a refusal needs a read barrier.
+        """
+        service = self._service
+
+        def note_machine(is_member: bool) -> None:
+            if is_member:
+                self.needs_users = False
+                decide(None)
+            else:
+                service.scheduler.schedule(self.account, partial(service.after_barrier, self, decide))
+
+        def decide(error: Error | None) -> None:
+            if self._unpause() and self.is_shut_out:
+                self.end_with(error or NO_USERS)
+            self.resume()
+
+        self._pause()
+        service.is_member_machine(self.address, note_machine)
+
+    def _pause(self) -> None:
         self._in_flight = 1
         self.input.is_paused = True
         self._notify()
+
+    def _unpause(self) -> bool:
+        """End a pause. Return False if the input has been dropped meanwhile."""
+        self._in_flight = 0
+        if not self.input.is_paused:
+            return False
+        self.input.is_paused = False
+        self.input.is_unparsed = True
+        return True
+
+    def _screen(self, deny: Callable[[], None]) -> None:
+        """Pause the input until a read barrier has passed. Then call ``deny`` if the sender still may write nothing."""
+        self._pause()
         self._service.after_barrier(self, partial(self._end_screening, deny))
 
     def _end_screening(self, deny: Callable[[], None], error: Error | None) -> None:
-        self._in_flight = 0
-        if self.input.is_paused:  # Otherwise the input has been dropped meanwhile.
-            self.input.is_paused = False
-            self.input.is_unparsed = True
+        if self._unpause():
             if error is not None:
                 self.end_with(error)
             elif self._service.access.must_sign_in(self):

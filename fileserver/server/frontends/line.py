@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.access.users import Author
-from fileserver.model.admin import NOT_RELAYED, AdminRequest, Stop
+from fileserver.model.admin import NOT_RELAYED, AdminRequest, Join, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Aborted, AddToCounter, Check, Command, Proposal, Result
@@ -137,6 +137,12 @@ class LineConversation(Conversation[Request]):
             size += request.content_bytes
         return size
 
+    def _is_for_everybody(self, request: Request) -> bool:
+        """Allow the status, which is this protocol's probe, what clients send before it, and joining with a token."""
+        if isinstance(request, Relay):
+            return request.is_for_status
+        return isinstance(request, GetStatus | Introduce | SignIn | Quit | Join)
+
     def receive(self, data: bytes) -> None:
         """Take bytes from the client.
 
@@ -152,6 +158,7 @@ class LineConversation(Conversation[Request]):
             or self.output.unsent_bytes
             or self._transaction
             or self._watch
+            or (self.needs_users and not service.store.users.by_name)
         )
         request = None
         if not is_busy and not service.is_restricted and service.scheduler.budget(self.account):

@@ -31,7 +31,6 @@ from raftnode.node.node import Node
 _QUESTION: Final = 32
 _ANSWER: Final = 33
 """Kinds of messages. Blobs have the lower ones."""
-_PUBLIC: Final = (b"status", b"status-disk")
 _WAITING_MAX: Final = 256
 """Anybody can ask for a status, and the answers mustn't fill the links that Raft needs."""
 _NOT_RELAYABLE: Final = invalid("relay takes one request: status, status-disk, top, stop, members, leader or compare")
@@ -60,7 +59,7 @@ class Relays:
     async def _reply_to(self, caller: Caller, relay: Relay) -> Reply:
         is_admin = self._service.access.rights(caller).has_all
         author = caller.author or ANONYMOUS
-        if not (is_admin or relay.request.strip() in _PUBLIC):  # Before parsing, which is charged to nobody.
+        if not (is_admin or relay.is_for_status):  # Before parsing, which is charged to nobody.
             return encode_error(self._service.access.deny(caller, "relay"))
         parser = RequestParser()
         parser.feed(relay.request)

@@ -23,7 +23,8 @@ from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, Connect
 from fileserver.host.http.parser import RequestParser
 from fileserver.host.http.probes import response_for, text_response
 from fileserver.host.http.responses import Response, head_of
-from fileserver.host.ports.listeners import other_machine
+from fileserver.host.ports.listeners import address_of, other_machine
+from fileserver.host.ports.perimeter import is_stranger
 from fileserver.host.ports.tls_acceptor import TlsPort
 from raftnode.containment import contained
 from raftnode.network.sockets.connection_limiter import ConnectionLimiter
@@ -50,18 +51,29 @@ async def serve_http(
     tls: TlsPort | None = None,
     limits: ConnectionLimits | None = None,
     limiter: ConnectionLimiter | None = None,
+    answer_stranger: Answer | None = None,
 ) -> None:
     """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open.
 
-    Connections outlast the call, so all calls for one port have to share their ``limiter``.
+    Connections outlast the call, so all calls for one port have to share their ``limiter``. Strangers get
+    ``answer_stranger`` if it is given.
     """
     limiter = limiter or new_limiter()
     limits = limits or ConnectionLimits()
     too_many = response_for(limits.too_many())
 
     async def serve(stream: trio.SocketStream) -> None:
+        source = address_of(stream.socket)
         address = other_machine(stream.socket)
-        respond = (lambda _: too_many) if limits.is_full(address) else answer
+        is_refused = limits.is_full(address)
+
+        def respond(request: Head) -> Response:
+            if is_refused:
+                return too_many
+            if answer_stranger is not None and is_stranger(source, request.headers):
+                return answer_stranger(request)
+            return answer(request)
+
         limits.add(address)
         try:
             with contained("an HTTP connection"), limiter.occupy():

@@ -7,8 +7,8 @@ The two processes talk over a pair of Unix sockets:
 
 1. The gateway sends an empty line when it is ready.
 2. The server sends the listening sockets, the shared memory with the generation of the rules
-   (:mod:`fileserver.gateway.s3.bucket_rules`), another that says whether all disks are declared encrypted, and a line
-   with the configuration.
+   (:mod:`fileserver.gateway.s3.bucket_rules`), others that say whether all disks are declared encrypted and whether
+   there are users, and a line with the configuration.
 3. The gateway sends an empty line every half second, and a line for each probe, which the server answers
    with one line. So probes always say how the server itself is.
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
@@ -53,6 +53,7 @@ from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import how_it_ended, module_command
 from fileserver.host.process.shared_number import SharedNumber
 from fileserver.model.access.domain import Domain, encode_domains
+from fileserver.model.errors import Reason
 from fileserver.model.health.status import ServerStatus
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.frontends.client_loop import ClientLoop
@@ -121,6 +122,7 @@ class GatewayProcess:
         self._rule_changes = 0
         self._rule_generation: SharedNumber | None = None
         self._disks_flag: SharedNumber | None = None
+        self._users_flag: SharedNumber | None = None
         self._access_generation: SharedNumber | None = None
         """Set only while a gateway runs."""
         self._are_disks_encrypted = config.encrypted_disks
@@ -140,6 +142,8 @@ class GatewayProcess:
         if self._rule_generation is not None:
             rules = self._store.kept.rules
             self._rule_generation.set(self._rule_changes if rules.by_prefix or rules.lifecycles else 0)
+        if self._users_flag is not None:
+            self._users_flag.set(bool(self._store.users.by_name))
         if self._access_generation is not None:
             anyone_writes = bool(self._store.users.rights(None).write)
             self._access_generation.set(0 if anyone_writes else self._rule_changes)
@@ -151,15 +155,17 @@ class GatewayProcess:
             closing(SharedNumber()) as self._rule_generation,
             closing(SharedNumber()) as self._disks_flag,
             closing(SharedNumber()) as self._access_generation,
+            closing(SharedNumber()) as self._users_flag,
         ):
             try:
                 self._note_rules()
                 self.note_disks(are_encrypted=self._are_disks_encrypted)
-                numbers = self._rule_generation, self._disks_flag, self._access_generation
+                numbers = self._rule_generation, self._disks_flag, self._access_generation, self._users_flag
                 yield [each.descriptor for each in numbers]
             finally:
                 self._rule_generation = None
                 self._disks_flag = None
+                self._users_flag = None
                 self._access_generation = None
 
     # The gateway's life
@@ -296,12 +302,17 @@ class GatewayProcess:
     async def _standing_in(self, why: str, connections: trio.Nursery) -> AsyncIterator[None]:
         """Accept connections during a ``with`` block."""
         async with trio.open_nursery() as nursery:
-            for port, answer in (("http", self._answer_alone), ("s3", _s3_unavailable)):
+            vague = Reason.UNAVAILABLE.text()
+            answers = {
+                "http": (partial(self._answer_alone, why), partial(self._answer_alone, vague, is_stranger=True)),
+                "s3": (partial(_s3_unavailable, why), partial(_s3_unavailable, vague)),
+            }
+            for port, (answer, answer_stranger) in answers.items():
                 if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
                     tls = self._encryption.ports.get(port)
                     limiter = self._limiters[port]
                     nursery.start_soon(
-                        serve_http, listeners, partial(answer, why), connections, tls, self._limits, limiter
+                        serve_http, listeners, answer, connections, tls, self._limits, limiter, answer_stranger
                     )
             yield
             nursery.cancel_scope.cancel()
@@ -357,7 +368,7 @@ class GatewayProcess:
                     client.close()
         return received
 
-    def _answer_alone(self, why: str, request: Head) -> Response:
+    def _answer_alone(self, why: str, request: Head, *, is_stranger: bool = False) -> Response:
         """Answer a request without the gateway."""
         method = request.method
         path = request.raw_path.decode("latin-1")
@@ -369,6 +380,8 @@ class GatewayProcess:
         if event_streams.is_event_source(method, path, headers):
             body = event_streams.retry_later(probes.RETRY_SECONDS, why)
             return Response(HTTPStatus.OK, {"Content-Type": event_streams.CONTENT_TYPE}, body)
+        if is_stranger:
+            return probes.respond_to_stranger(method.encode(), request.raw_path, self._status)
         return probes.respond(method.encode(), request.raw_path, self._status, self._metrics, why)
 
 

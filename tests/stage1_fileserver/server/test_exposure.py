@@ -1,4 +1,4 @@
-"""The warning that anybody on the network can use the files."""
+"""The warning that other machines can reach a server without users or encryption."""
 
 from __future__ import annotations
 

@@ -29,6 +29,7 @@ def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proce
     with closing(
         ProcessCluster(tmp_path_factory.mktemp("proxied") / "cluster", 1, http_hosts=["files.test"])
     ) as cluster:
+        cluster.options = ("--open",)
         yield cluster
 
 

@@ -76,7 +76,7 @@ async def test_a_server_that_listens_on_all_interfaces_warns(make_cluster: MakeC
     cluster.launch(1)
 
     async def is_logged() -> bool:
-        return "anybody on the network can read and change all files" in cluster.log(1)
+        return "other machines are refused, since there are no users" in cluster.log(1)
 
     await eventually("the warning is logged", is_logged)
 

@@ -47,7 +47,7 @@ export class Cluster extends EventTarget {
   }
 
   async #update(signal) {
-    const { body } = await this.#servers.request("cluster", { as: "json", signal });
+    const { body } = await this.#servers.request("cluster", { as: "json", signal, maySignIn: false });
     this.state = body;
     this.#servers.learn(body.id, body.servers);
     this.#addSample(body.servers);

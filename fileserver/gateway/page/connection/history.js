@@ -91,7 +91,12 @@ export class History extends EventTarget {
   }
 
   async #askCluster() {
-    const { body } = await this.#servers.request("cluster", { as: "json" });
+    const { ok, body } = await this.#servers.request("cluster", { as: "json", accept: [401] });
+    if (!ok) {
+      // Visitors from the internet can't see the cluster, but have to sign in only if they can't see any files either.
+      const { body: listing } = await this.#servers.request("files?limit=1", { as: "json" });
+      return { version: listing.version, keepsHistory: true };
+    }
     const version = Math.max(...body.servers.map(({ status }) => status?.version ?? 0));
     return { version, keepsHistory: body.keeps_history };
   }

@@ -193,7 +193,8 @@ export class Servers extends EventTarget {
     this.#givenUp.abort();
     this.#givenUp = new AbortController();
     try {
-      this.#current = await Promise.any(this.#all.map((each, index) => probe(each, index > 0, this.#clusterId)));
+      const probes = this.#all.map((each, index) => probe(each, index > 0, this.#clusterId, this.headers(each.base)));
+      this.#current = await Promise.any(probes);
       this.#enter("connected");
     } catch {
       this.#enter("unreachable");
@@ -212,11 +213,15 @@ function isChange(method = "GET") {
 }
 
 /** Return the server if it can serve, else throw. From here, a learned address may lead to another cluster. */
-async function probe(server, isLearned, clusterId) {
-  const ask = (path) => fetch(new URL(path, server.base), { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
+async function probe(server, isLearned, clusterId, headers) {
+  const ask = (path, options = {}) =>
+    fetch(new URL(path, server.base), { ...options, signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
   if (!(await ask("readyz")).ok) throw new Error(`server ${server.id} isn't ready`);
   if (isLearned) {
-    const { cluster_id: found, predecessors = [] } = await (await ask("status")).json();
+    let status = await ask("status");
+    // Only the internet has to sign in. Otherwise the credentials stay here until the cluster is known to be ours.
+    if (status.status === 401) status = await ask("status", { headers, credentials: "include" });
+    const { cluster_id: found, predecessors = [] } = await status.json();
     if (![found, ...predecessors].includes(clusterId)) throw new Error(`${server.base} leads to another cluster`);
   }
   return server;

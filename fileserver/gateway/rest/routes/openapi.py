@@ -450,9 +450,10 @@ def _transfer(summary: str, *headers: str) -> Json:
     return _change(summary, responses, "404", "409", "412", "504", "507", parameters=parameters)
 
 
-def _probe(summary: str, content: Json) -> Json:
-    no = {"description": "No; the text says why.", "content": _PLAIN}
-    responses = {"200": _ok("Yes.", content), "403": {"$ref": "#/components/responses/403"}, "503": no}
+def _probe(summary: str, content: Json, *errors: str) -> Json:
+    no = {"description": "No; the text says why, except to strangers.", "content": _PLAIN}
+    refusals = {code: {"$ref": f"#/components/responses/{code}"} for code in (*errors, "403")}
+    responses = {"200": _ok("Yes.", content), **refusals, "503": no}
     return {"summary": summary, "responses": responses}
 
 
@@ -733,15 +734,15 @@ _OPERATIONS: Final[Json] = {
     "GET /livez getLiveness": _probe("Whether the server works", _PLAIN),
     "GET /readyz getReadiness": _probe("Whether the server can serve clients", _PLAIN),
     "GET /health getHealth": _probe("The same as /readyz, and a line for each of the server's problems", _PLAIN),
-    "GET /status getStatus": _probe("The state of the server and its cluster", _json({"type": "object"})),
+    "GET /status getStatus": _probe("The state of the server and its cluster", _json({"type": "object"}), "401"),
     "GET /cluster getCluster": {
         "summary": "The state of all servers, as far as this one can reach them",
         "responses": {
             "200": _ok("The servers.", _list_of("servers", "Server", _CLUSTER)),
-            "403": {"$ref": "#/components/responses/403"},
+            **{code: {"$ref": f"#/components/responses/{code}"} for code in ("401", "403", "503")},
         },
     },
-    "GET /metrics getMetrics": _probe("Measurements for Prometheus", _PLAIN),
+    "GET /metrics getMetrics": _probe("Measurements for Prometheus", _PLAIN, "401"),
 }
 """By method, path and ``operationId``. Generated clients name their methods after the ids, so never change one."""
 _DETAILS: Final = {

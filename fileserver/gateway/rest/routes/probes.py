@@ -13,7 +13,8 @@ from typing import Any, Final, cast
 import attrs
 
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.host.http.probes import METRICS_TYPE, Metrics, respond_as_minio, text_response
+from fileserver.host.http.probes import METRICS_TYPE, Metrics, only_readiness, respond_as_minio, text_response
+from fileserver.host.ports.perimeter import is_stranger
 from fileserver.model.health.status import ServerStatus
 
 ANSWER_SECONDS: Final = 2.0
@@ -53,10 +54,12 @@ class Probes:
     async def answer_as_minio(self, request: Request) -> Response:
         """Return the response to one of MinIO's probes, which come through the S3 port."""
         response = await self.answer(attrs.evolve(request, method="GET", raw_path=b"/status"))
-        if response.status != HTTPStatus.OK:
-            return response
-        status = ServerStatus.parse(json.loads(cast("bytes", response.body)))
-        return respond_as_minio(request.raw_path, request.raw_query, status)
+        if response.status == HTTPStatus.OK:
+            status = ServerStatus.parse(json.loads(cast("bytes", response.body)))
+            response = respond_as_minio(request.raw_path, request.raw_query, status)
+        if response.body and is_stranger(request.address, request.headers):
+            return only_readiness(response)
+        return response
 
     async def answer(self, request: Request) -> Response:
         """Return the server's response to a probe."""

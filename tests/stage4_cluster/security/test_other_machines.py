@@ -1,0 +1,204 @@
+"""What other machines and the internet get from a cluster. Each test runs in a network namespace of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from fileserver import __version__
+from fileserver.client import Client
+from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.processes import Process
+
+pytestmark = pytest.mark.linux("namespaces")
+
+ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child")
+SERVER, MEMBER, PRIVATE, PUBLIC = "10.9.0.1", "10.9.0.2", "10.9.0.3", "203.0.113.7"
+PROXY_HEADERS = [{"Forwarded": "for=a"}, {"Via": "1.1 a"}, {"X-Forwarded-For": PUBLIC}, {"X-Forwarded-Prefix": "/"}]
+WRITE = b"write a 1\r\nx\r\n"
+
+
+def in_own_network(scenario: Callable[..., None], *paths: Path) -> None:
+    """Run a function of this module where the addresses above exist."""
+    if not shutil.which("ip") or subprocess.run([*ISOLATED, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("network namespaces aren't available")
+    addresses = "".join(f"ip address add {each}/32 dev lo; " for each in (SERVER, MEMBER, PRIVATE, PUBLIC))
+    code = f"import sys, {__name__} as it; it.{scenario.__name__}(*map(it.Path, sys.argv[1:]))"
+    command = [*ISOLATED, "sh", "-ec", f'ip link set lo up; {addresses}"$@"', "sh", sys.executable, "-c", code, *paths]
+    subprocess.run(command, cwd=ROOT, check=True, timeout=110)
+
+
+def configure(directory: Path, *hosts: str) -> None:
+    ports = {"client": 8080, "http": 8180, "memcached": 8280, "s3": 8380, "peer": 9080}
+    servers = [
+        {"id": number} | {key: f"{host}:{port}" for key, port in ports.items()} for number, host in enumerate(hosts, 1)
+    ]
+    (directory / "cluster.json").write_text(json.dumps({"cluster": "test", "servers": servers}))
+
+
+def command_for(directory: Path, server_id: int, *options: str) -> list[str]:
+    return program_command("fileserver", "--config", directory / "cluster.json", "--id", server_id, *options)
+
+
+@contextmanager
+def running(directory: Path, server_id: int, *options: str, checkout: Path = ROOT) -> Iterator[Process]:
+    """Run a server, and kill it in the end."""
+    command = command_for(directory, server_id, "--log-to-stderr", *options)
+    with Process(command, cwd=directory, env=program_environment(checkout), stderr=subprocess.PIPE) as server:
+        try:
+            assert any(b"event=serving " in line for line in server.stderr)
+            yield server
+        finally:
+            server.kill()
+
+
+def line_from(source: str, request: bytes, port: int = 8080) -> bytes:
+    with socket.create_connection((SERVER, port), 30, (source, 0)) as client:
+        client.sendall(request)
+        return client.makefile("rb").readline()
+
+
+def http_from(source: str, path: str, headers: dict[str, str] | None = None, port: int = 8180) -> tuple[int, bytes]:
+    with closing(HTTPConnection(SERVER, port, timeout=30, source_address=(source, 0))) as client:
+        client.request("GET", path, headers=headers or {})
+        response = client.getresponse()
+        return response.status, response.read()
+
+
+def names_remedies(text: bytes) -> bool:
+    return b"add users" in text and b"--open" in text
+
+
+def serve_without_users(directory: Path) -> None:
+    configure(directory, SERVER, MEMBER)
+    with running(directory, 1), running(directory, 2), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+        client.write("b/a", "1")
+        for source in (SERVER, MEMBER, "127.0.0.1"):
+            assert line_from(source, WRITE).startswith(b"OK")
+            assert line_from(source, b"write big 3000000\r\n%b\r\n" % bytes(3_000_000)).startswith(b"OK")
+            assert line_from(source, b"set m 0 0 1\r\nx\r\n", 8280) == b"STORED\r\n"
+            assert http_from(source, "/files/b/a") == http_from(source, "/b/a", port=8380) == (200, b"1")
+
+        refusals = []
+        for source in (PRIVATE, PUBLIC):
+            requests = (WRITE, b"read a\r\n", b"write big 3000000\r\n" + bytes(2_000_000))
+            assert all(names_remedies(line_from(source, request)) for request in requests)
+            assert names_remedies(line_from(source, b"get m\r\n", 8280))
+            refusals += [http_from(source, "/files/b/a"), http_from(source, "/"), http_from(source, "/b/a", port=8380)]
+            assert line_from(source, b"status\r\n").startswith(b"STATUS")
+            assert http_from(source, "/readyz") == (200, b"ok\n")
+            assert http_from(source, "/minio/health/ready", port=8380)[0] == 200
+        for headers in PROXY_HEADERS:
+            refusals += [http_from(SERVER, "/files/b/a", headers), http_from(MEMBER, "/b/a", headers, 8380)]
+        for path in ("/status", "/cluster", "/metrics"):
+            assert http_from(PRIVATE, path)[0] == 200
+            refusals.append(http_from(PUBLIC, path))
+        assert all(status == 403 and names_remedies(body) for status, body in refusals), refusals
+
+        token = client.users.add("root", admin=[""])
+        assert http_from(PUBLIC, "/files/b/a") == (200, b"1")
+        with socket.create_connection((SERVER, 8080), 30, (PUBLIC, 0)) as watcher:
+            watcher.sendall(b"watch\r\n")
+            replies = watcher.makefile("rb")
+            assert not replies.readline().startswith(b"ERR")
+            with Client(f"{SERVER}:8080", auth=("root", token)) as root:
+                root.users.remove_all()
+            assert names_remedies(replies.readline())
+        assert http_from(PUBLIC, "/files/b/a")[0] == 403
+
+
+def test_a_cluster_without_users_serves_only_its_machines(tmp_path: Path) -> None:
+    in_own_network(serve_without_users, tmp_path)
+
+
+def assert_only_readiness(readiness: tuple[int, bytes], status_of_others: int) -> None:
+    for source, headers in [(PUBLIC, {}), (PRIVATE, PROXY_HEADERS[0])]:
+        assert http_from(source, "/health", headers) == http_from(source, "/readyz", headers) == readiness
+        assert http_from(source, "/livez", headers) == (200, b"ok\n")
+    others = [http_from(PUBLIC, path) for path in ("/status", "/%6detrics", "/cluster", "/s3-settings", "/files/a")]
+    assert {status for status, _ in others} == {status_of_others}, others
+    others += [http_from(PUBLIC, path, port=8380) for path in ("/b/a", "/minio/health/cluster?maintenance=true")]
+    others.append(http_from(PUBLIC, "/openapi.json"))
+    for _, body in others:
+        assert not any(
+            each in body for each in (b"10.9.0.", __version__.encode(), b"voters", b"no leader", b"gateway ")
+        )
+
+
+def serve_with_users(directory: Path) -> None:
+    configure(directory, SERVER, MEMBER)
+    config = json.loads((directory / "cluster.json").read_text())
+    (directory / "cluster.json").write_text(json.dumps(config | {"request_timeout": 1}))
+    with running(directory, 1), running(directory, 2) as second:
+        with Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+            token = client.users.add("root", admin=[""])
+        with Client(f"{SERVER}:8080", auth=("root", token)) as root:
+            root.users.remove("anyone")
+        signed_in = {"Authorization": f"Bearer root.{token}"}
+        assert_only_readiness((200, b"ok\n"), 401)
+        for path in ("/status", "/cluster", "/metrics"):
+            assert http_from(PRIVATE, path)[0] == http_from(PUBLIC, path, signed_in)[0] == 200
+            assert {http_from(SERVER, path, headers)[0] for headers in PROXY_HEADERS} == {401}
+        assert http_from(PUBLIC, "/status", {"Authorization": "Bearer root.wrong"})[0] == 401
+        second.kill()
+        assert http_from(PUBLIC, "/cluster", signed_in)[0] == 200, "the page goes on showing the outage"
+
+    with running(directory, 1):  # Without a majority, it doesn't apply its log, and so knows no users.
+        assert_only_readiness((503, b"not ready\n"), 503)
+        assert line_from(PUBLIC, WRITE).startswith(b"ERR_INTERNAL not applied"), "clients try another server"
+        assert line_from(PUBLIC, b"status\r\n").startswith(b"STATUS")
+        assert [http_from(PRIVATE, path)[0] for path in ("/status", "/cluster", "/metrics")] == [200] * 3
+        assert b"no leader" in http_from(PRIVATE, "/readyz")[1]
+
+        log = directory / "server-1/server.log"
+        started = [line for line in log.read_text().splitlines() if "started the web process" in line]
+        os.kill(int(started[-1].rpartition("pid=")[2].split()[0]), signal.SIGSTOP)
+        while "the web process doesn't respond" not in log.read_text():
+            time.sleep(0.1)
+        assert_only_readiness((503, b"not ready\n"), 503)
+        assert http_from(PRIVATE, "/metrics")[0] == 200
+
+
+def test_strangers_learn_only_whether_a_server_is_ready(tmp_path: Path) -> None:
+    in_own_network(serve_with_users, tmp_path)
+
+
+def upgrade(directory: Path, previous: Path) -> None:
+    configure(directory, SERVER)
+    for _ in range(2):  # Having run this release once doesn't count after going back.
+        with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+            client.write("a", "1")
+        for _ in range(2):
+            done = subprocess.run(
+                command_for(directory, 1), env=program_environment(), capture_output=True, check=False
+            )
+            assert (done.returncode, names_remedies(done.stderr)) == (2, True), done.stderr
+        with running(directory, 1, "--open"):
+            assert line_from(PUBLIC, WRITE).startswith(b"OK")
+            assert http_from(PUBLIC, "/files/a", PROXY_HEADERS[0]) == (200, b"x")
+            assert http_from(PUBLIC, "/status")[0] == 200
+    with running(directory, 1):
+        assert names_remedies(line_from(PUBLIC, WRITE))
+    with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+        client.users.add("root", admin=[""])
+    with running(directory, 1):
+        assert line_from(PUBLIC, WRITE).startswith(b"OK"), "the user is only in the log"
+
+
+@pytest.mark.slow
+@pytest.mark.in_every_sample
+@pytest.mark.usefixtures("released_only")
+def test_an_upgrade_stops_instead_of_locking_clients_out(tmp_path: Path, release_0_12: Path) -> None:
+    in_own_network(upgrade, tmp_path, release_0_12)
