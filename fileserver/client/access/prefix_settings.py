@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import DeniedError
@@ -93,7 +93,7 @@ async def read_settings(session: AnySession, prefix: Name = b"") -> PrefixSettin
     """Return the rules that overlap a prefix, and all quotas and users. Raises ClientError."""
     rule_set = await list_rules(session, prefix)
     quotas = expect(answers.Quotas, await session.call(ListQuotas())).quotas
-    rights = expect(answers.Status, await session.call(GetRights())).values
+    rights: Mapping[str, Any] = expect(answers.Status, await session.call(GetRights())).values
     users: Sequence[User] = ()
     if rights["is_admin"] or not rights["is_signed_out"]:  # A denial would end up in the audit log.
         with suppress(DeniedError):  # A certificate can name a user that doesn't exist.
