@@ -17,7 +17,7 @@ import attrs
 from statemachine.interface.configuration import Configuration
 
 REPORT_KIND: Final = 50
-"""The kind of the `ApplicationMessage` whose first string is a `Report`."""
+"""The kind of the `ApplicationMessage` whose first string is a `DigestReport`."""
 WITNESSES_MIN: Final = 2
 """One server's word never outvotes another, even if it is the only voter."""
 _HEAD: Final = struct.Struct("<Q8s")
@@ -31,7 +31,7 @@ class Digests(NamedTuple):
     state: bytes
 
 
-class Report(NamedTuple):
+class DigestReport(NamedTuple):
     """A server's digests at some recent log indexes."""
 
     cluster_id: int
@@ -44,7 +44,7 @@ class Report(NamedTuple):
         return _HEAD.pack(self.cluster_id, self.build) + b"".join(points)
 
     @classmethod
-    def decode(cls, data: bytes) -> Report | None:
+    def decode(cls, data: bytes) -> DigestReport | None:
         """Parse a report; return None if it is malformed."""
         try:
             cluster_id, build = _HEAD.unpack_from(data)
@@ -63,7 +63,7 @@ class Differences:
     _other_logs: dict[int, list[tuple[int, int]]] = attrs.Factory(dict)
     """By server: the indexes at which its log differs, with its checksums there."""
 
-    def compare(self, own: Report, sender: int, theirs: Report) -> None:
+    def compare(self, own: DigestReport, sender: int, theirs: DigestReport) -> None:
         """Compare two reports at their latest common index. Without one, the previous result stands."""
         common = own.points.keys() & theirs.points.keys()
         if not common or own.cluster_id != theirs.cluster_id:

@@ -13,7 +13,7 @@ from typing import Final
 
 from fileserver.build import build_id
 from fileserver.model.versions import DIGESTS_EXCHANGED_SINCE
-from fileserver.server.backend.differences import REPORT_KIND, Differences, Digests, Report
+from fileserver.server.backend.differences import REPORT_KIND, Differences, DigestReport, Digests
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.node.node import Node
@@ -63,14 +63,14 @@ class DigestExchange:
                 self._node.send(server_id, message)
 
     def _receive(self, sender: int, message: ApplicationMessage) -> None:
-        if message.strings and (theirs := Report.decode(message.strings[0])):
+        if message.strings and (theirs := DigestReport.decode(message.strings[0])):
             self._differences.compare(self._report(), sender, theirs)
 
     def _record_milestone(self) -> None:
         self._milestones.extend(self._current_point().items())
 
-    def _report(self) -> Report:
-        return Report(self._node.replica.cluster_id, self._build, dict(self._milestones) | self._current_point())
+    def _report(self) -> DigestReport:
+        return DigestReport(self._node.replica.cluster_id, self._build, dict(self._milestones) | self._current_point())
 
     def _current_point(self) -> dict[int, Digests]:
         """Return the digests at the applied index, unless the state is between two indexes."""

@@ -2,14 +2,14 @@
 
 import pytest
 
-from fileserver.server.backend.differences import Differences, Digests, Report
+from fileserver.server.backend.differences import Differences, DigestReport, Digests
 from statemachine.interface.configuration import Configuration
 
 THREE = Configuration(voters=(1, 2, 3))
 
 
 def report(logs, state=b"s", build=b"1", cluster_id=7):
-    return Report(cluster_id, build * 8, {index: Digests(log, state * 16) for index, log in logs.items()})
+    return DigestReport(cluster_id, build * 8, {index: Digests(log, state * 16) for index, log in logs.items()})
 
 
 OWN = report({10: 1, 20: 2})
@@ -18,7 +18,7 @@ OWN = report({10: 1, 20: 2})
 def heard(reports):
     differences = Differences()
     for sender, theirs in reports.items():
-        differences.compare(OWN, sender, Report.decode(theirs.encode()))
+        differences.compare(OWN, sender, DigestReport.decode(theirs.encode()))
     return differences
 
 
@@ -67,4 +67,4 @@ def test_a_difference_lasts_until_the_servers_agree():
 
 @pytest.mark.parametrize("length", [0, 15, 17])
 def test_a_malformed_report_is_ignored(length):
-    assert Report.decode(OWN.encode()[:length]) is None
+    assert DigestReport.decode(OWN.encode()[:length]) is None

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
-from fileserver.server.backend.differences import REPORT_KIND, Report
+from fileserver.server.backend.differences import REPORT_KIND, DigestReport
 from raftnode.attachments import ApplicationMessage
 from raftnode.network.codec import PeerMessage
 from statemachine.roles.candidacy import Candidacy
@@ -61,7 +61,7 @@ class DigestsOfAnotherIndexCompared(BuggyServer):
         """Report the digests under the previous index."""
         if not isinstance(message, ApplicationMessage) or message.kind != REPORT_KIND:
             return (message,)
-        report = Report.decode(message.strings[0])
+        report = DigestReport.decode(message.strings[0])
         assert report is not None
         points = {index - 1: digests for index, digests in report.points.items()}
         return (ApplicationMessage(REPORT_KIND, (report._replace(points=points).encode(),)),)
