@@ -59,6 +59,14 @@ def button(within: Page | Locator, name: str) -> Locator:
     return within.get_by_role("button", name=name, exact=True)
 
 
+def sign_in(page: Page, user: str, token: str) -> None:
+    """Fill in and send the form for signing in."""
+    form = page.locator("#sign-in")
+    form.get_by_label("User").fill(user)
+    form.get_by_label("Token").fill(token)
+    form.get_by_label("Token").press("Enter")
+
+
 def choose(page: Page, name: str) -> None:
     """Click an item in the menu above the list of files."""
     button(page, "More").click()

@@ -7,6 +7,7 @@ import { Buckets } from "./buckets/requests.js";
 import { BucketView } from "./buckets/view.js";
 import { ChangesView } from "./changes/view.js";
 import { Cluster } from "./connection/cluster.js";
+import { conceal } from "./connection/concealment.js";
 import { History } from "./connection/history.js";
 import { Rights } from "./connection/rights.js";
 import { Servers } from "./connection/servers.js";
@@ -17,6 +18,7 @@ import { Uploads } from "./files/uploads.js";
 import { FilesView } from "./files/view.js";
 import { createFrame } from "./frame.js";
 import { OverviewView } from "./overview/view.js";
+import { clearNotices } from "./parts/dialogs.js";
 import { Settings } from "./parts/settings.js";
 import { Kept } from "./past/requests.js";
 import { PastView } from "./past/view.js";
@@ -36,7 +38,7 @@ const VIEWS = {
 const settings = new Settings();
 const login = new Login(settings);
 const servers = new Servers(login);
-const rights = new Rights(servers, settings);
+const rights = new Rights(servers, login, settings);
 const cluster = new Cluster(servers);
 const history = new History(servers);
 const files = new Files(servers, settings);
@@ -49,9 +51,12 @@ const users = new Users(servers);
 const page = { settings, login, servers, rights, cluster, history, files, kept, buckets, uploads, users };
 
 let shown = null;
+/** While the user's sign-in isn't valid: the `address` that was open, and the function that will `reveal` its view. */
+let suspension = null;
 
 /** Show what the address asks for. */
 function route() {
+  if (suspension !== null) return;
   const address = currentAddress();
   const View = VIEWS[address.kind] ?? FilesView;
   if (!(shown instanceof View)) {
@@ -63,19 +68,51 @@ function route() {
   shown.show(address);
 }
 
-/** Load everything again, because another user sees other files. */
-function restart() {
-  shown.close();
+function reopenView() {
+  shown?.close();
   shown = null;
   route();
-  history.start();
 }
 
-/** Leave nothing of the user's files in the browser. An editor stores its draft when it closes, so that comes first. */
-function forgetUser() {
-  shown.close();
-  settings.dropAllDrafts();
+/** Load everything again, because the user now sees other files. */
+function restart() {
+  history.restart();
+  reopenView();
+}
+
+/** Stop showing what the user may no longer see. A dialog that can't be escaped has the only copy of a secret. */
+function dropForbidden() {
+  for (const dialog of document.querySelectorAll("dialog[open]:not(#sign-in, [closedby=none])")) dialog.close();
+  clearNotices();
+  restart();
+}
+
+/** Show nothing of the user's, not even in the title or the address. Unsaved work waits in memory for the same user. */
+function suspend() {
+  suspension ??= { address: location.hash, reveal: conceal() };
+  clearNotices();
   window.history.replaceState(null, "", folderAddress(""));
+  frame.mark(FilesView, "");
+}
+
+function resume() {
+  // The URLs of players and frames have the previous sign-in's share.
+  const hasMedia = Boolean(shown?.element.querySelector("audio, video, iframe"));
+  if (suspension !== null) {
+    if (location.hash === folderAddress("")) window.history.replaceState(null, "", suspension.address || "#");
+    if (hasMedia) document.getElementById("view").replaceChildren(); // Putting them back would load these URLs.
+    suspension.reveal();
+    suspension = null;
+    if (!hasMedia) route();
+  }
+  if (hasMedia) reopenView();
+}
+
+/** Leave nothing of the user's in this tab. Only a reload reaches every cache and every request in progress. */
+function forgetUser() {
+  shown?.close();
+  uploads.abandon();
+  suspend();
   location.reload();
 }
 
@@ -87,8 +124,11 @@ addEventListener("beforeunload", (event) => {
   if (settings.hasUnstoredDraft) event.preventDefault();
 });
 login.addEventListener("switch", restart);
-login.addEventListener("sign-out", forgetUser);
+login.addEventListener("suspend", suspend);
+login.addEventListener("resume", resume);
+login.addEventListener("end", forgetUser);
+rights.addEventListener("narrow", dropForbidden);
 route();
 cluster.start();
 history.start();
-login.greet(servers).catch(() => {}); // The name is only shown.
+login.check(servers).catch(() => {}); // The rights reveal an expired sign-in too.

@@ -14,7 +14,7 @@ from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.http.perimeter import Perimeter, as_shown_to
-from fileserver.gateway.rest import cors, idempotency, problems, request_rules, wrong_port
+from fileserver.gateway.rest import cors, idempotency, page_cookie, problems, request_rules, wrong_port
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
 from fileserver.gateway.rest.authentication import Authenticator, admit_change, principal_of
 from fileserver.gateway.rest.lock_saved_places import SavedPlaces
@@ -167,6 +167,8 @@ class RestApi:
         method = request.method
         path = path_of_url(request)
         headers = request.headers
+        if request.raw_query:
+            page_cookie.move_share_to_headers(request)
         guard_refusal = partial(self._guard.origins.refusal, method, path, headers)
         if (request.raw_query or "authorization" in headers) and self._is_meant_for_s3(request, path):
             refusal = wrong_port.response_for(request, self._s3_address, is_forbidden=guard_refusal() is not None)
@@ -274,6 +276,8 @@ class RestApi:
         """Add what all responses have. The names of headers are in lower case, which shell scripts may rely on."""
         if request is not None and (origin := self._own_origin(request)):
             response.headers |= cors.permission_for(origin)
+        if request is not None and "cookie" in request.headers:
+            response.headers = page_cookie.deletion_of_unencrypted(request) | response.headers
         headers = response.headers = {name.lower(): value for name, value in response.headers.items()}
         if isinstance(response.body, bytes) and response.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
             headers.setdefault("content-length", str(len(response.body)))

@@ -1,8 +1,7 @@
 """Identifies a request's sender: by the cookie of the page's sign-in form, by ``Authorization``, or by a certificate.
 
-The server process checks the token, with the ``auth`` of the line protocol. The cookie has the token itself, so it
-works with every server and after a restart. Scripts can't read it, and browsers don't send it with requests of other
-sites. ``/set`` and ``/delete`` ignore the cookie, since a mere link or image in a stored file can ask for them.
+The server process checks the token, with the ``auth`` of the line protocol. `page_cookie` explains the cookie, which
+counts only together with the page's share. ``/set`` and ``/delete`` ignore it: the page never uses them.
 
 A proxy with its own sign-in passes its ``Authorization`` on. So the cookie takes precedence, and a header that can't be
 a user and a token is ignored.
@@ -12,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from base64 import b64decode, urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
@@ -22,7 +21,7 @@ import attrs
 
 from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import idempotency
+from fileserver.gateway.rest import idempotency, page_cookie
 from fileserver.gateway.rest.arguments import path_of_url, stated_size
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
@@ -35,12 +34,8 @@ from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, MayWrite, SignIn
 from fileserver.protocol.fields import CLIENT, NAME
 
-COOKIE: Final = "quintet-user"
 _WRONG_TOKEN: Final = Reason.WRONG_TOKEN.text()
 _SIGN_IN_BYTES_MAX: Final = 4096
-# Without a Path, the cookie is for the folder of /session. Other applications behind the same proxy don't get it.
-_ATTRIBUTES: Final = "HttpOnly; SameSite=strict"
-_NO_COOKIE: Final = f'{COOKIE}=""; Max-Age=0; {_ATTRIBUTES}'
 _BASIC: Final = 'Basic realm="quintet", charset="UTF-8"'
 _BEARER: Final = 'Bearer realm="quintet"'
 _HOW: Final = "sign in with Authorization: Basic, with a user and a token, or Bearer <user>.<token>"
@@ -48,14 +43,12 @@ _HOW: Final = "sign in with Authorization: Basic, with a user and a token, or Be
 
 def _cookie_credentials(request: Request) -> SignIn | None:
     """Return the user and the token in the cookie, if there is one and it counts for this request."""
-    if "cookie" not in request.headers or path_of_url(request) in CHANGING_GETS:
+    if path_of_url(request) in CHANGING_GETS:
         return None
-    for cookie in request.headers["cookie"].split(";"):
-        name, _, value = cookie.strip().partition("=")
-        if name == COOKIE:
-            with suppress(ValueError):
-                user, _, token = urlsafe_b64decode(value.strip('"')).rpartition(b":")
-                return _credentials(user, token)
+    with suppress(ValueError):
+        if credentials := page_cookie.credentials_in(request):
+            user, _, token = credentials.rpartition(b":")
+            return _credentials(user, token)
     return None
 
 
@@ -136,7 +129,7 @@ def _unauthorized(request: Request, detail: str) -> Problem:
     request.is_unauthenticated = True
     headers = {"WWW-Authenticate": _challenge(request)}
     if _cookie_credentials(request):
-        headers["Set-Cookie"] = _NO_COOKIE  # The cookie would hide what the user types into the browser's prompt.
+        headers |= page_cookie.deletion(request)
     return Problem(HTTPStatus.UNAUTHORIZED, detail, headers)
 
 
@@ -186,9 +179,8 @@ class Authenticator:
         """Return 401 if signing in can help, and else 403."""
         principal = principal_of(request)
         if not (principal.sign_in or principal.certified_user):
-            takes_cookie = path_of_url(request) not in CHANGING_GETS
-            page = ", or on the page at /" if takes_cookie else "; signing in on the page doesn't count here"
-            return _unauthorized(request, f"this needs a permission; {_HOW}{page}")
+            why = f"this needs a permission; {_HOW}; signing in on the page doesn't count outside the page"
+            return _unauthorized(request, why)
         if error.reason is Reason.WRONG_TOKEN or (principal.sign_in and not await self._has_right_token(principal)):
             return _unauthorized(request, _WRONG_TOKEN)
         return Problem(HTTPStatus.FORBIDDEN, "this needs a permission that you don't have; ask an admin")
@@ -211,15 +203,12 @@ class Authenticator:
         given = await _form_credentials(request)
         if not await self._has_right_token(principal_of(request)._replace(sign_in=given)):
             raise Problem(HTTPStatus.UNAUTHORIZED, _WRONG_TOKEN, {"WWW-Authenticate": _BEARER})
-        value = urlsafe_b64encode(b"%b:%b" % (given.name, given.token)).decode()
-        cookie = f"{COOKIE}={value}; {_ATTRIBUTES}"
-        if _uses_https(request):
-            cookie += "; Secure"
-        return Response(HTTPStatus.NO_CONTENT, {"Set-Cookie": cookie})
+        headers = page_cookie.issue(b"%b:%b" % (given.name, given.token), is_secure=_uses_https(request))
+        return Response(HTTPStatus.NO_CONTENT, headers)
 
-    async def sign_out(self, _request: Request, _upstream: Upstream) -> Response:
+    async def sign_out(self, request: Request, _upstream: Upstream) -> Response:
         """Answer a DELETE."""
-        return Response(HTTPStatus.NO_CONTENT, {"Set-Cookie": _NO_COOKIE})
+        return Response(HTTPStatus.NO_CONTENT, page_cookie.deletion(request))
 
     async def _has_right_token(self, principal: Principal) -> bool:
         """Sign in anew: the token may have been replaced since the sender's connections were made."""

@@ -12,7 +12,7 @@ from fileserver.gateway.http.messages import Request, Response
 _METHODS: Final = "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, MOVE, COPY"
 _EXPOSED: Final = (
     "ETag, Expires-In, Retry-After, File-Count, File-Mode, Content-Disposition, Content-Range, "
-    "At-Version, At-Date, Version-Count"
+    "At-Version, At-Date, Version-Count, Page-Share"
 )
 
 

@@ -131,7 +131,9 @@ def test_a_reader_sees_sizes_and_is_offered_no_changes(browser: Browser, aged: A
             # The page waits 100 times as long as its last request took, which can be a second on a busy machine.
             expect(page.get_by_role("row").filter(has_text="team/")).to_contain_text("8 bytes", timeout=90_000)
             expect(page.get_by_role("link", name="Admin")).to_have_count(0)
-            assert page.evaluate("fetch('admin').then((answer) => answer.status)") == 403
+            with page.expect_response(re.compile(r"/admin(\?|$)")) as answer:
+                page.evaluate("location.hash = '#/admin'")
+            assert answer.value.status == 403
             for folder, name, offers in (("team", "report", 0), ("anna", "notes", 1)):
                 page.evaluate(f"location.hash = '#/file/{folder}/{name}'")
                 expect(page.get_by_role("heading", name=name)).to_be_visible()

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import button, choose
+from tests.support.browser import button, choose, sign_in
 
 
 @pytest.fixture(scope="module")
@@ -34,11 +34,11 @@ def operator(server):
 def signed_in(browser, server, user, token):
     """Yield a user's page. No request may be denied."""
     with browser.new_page(base_url=server.url()) as page:
-        assert page.request.post("/session", data={"user": user, "token": token}).ok
         denied = []
         page.on("response", lambda response: response.status == HTTPStatus.FORBIDDEN and denied.append(response.url))
-        with page.expect_response("**/rights"):
-            page.goto("/#/files/")
+        page.goto("/#/files/")
+        with page.expect_response(lambda response: response.url.endswith("/rights") and response.ok):
+            sign_in(page, user, token)
         yield page
         assert (denied, page.page_errors()) == ([], [])
 

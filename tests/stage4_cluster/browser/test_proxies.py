@@ -111,6 +111,9 @@ def test_the_page_with_users(browser: Browser, cluster: ProcessCluster, start_pr
         page.get_by_label("Token").fill(token)
         page.keyboard.press("Enter")
         edit_and_follow(page, admin, name)
+        with page.expect_download() as download:
+            page.get_by_role("article").get_by_role("button", name="Download").click()
+        assert download.value.path().read_text() == "pushed"
         assert [(cookie["path"], cookie["secure"]) for cookie in context.cookies()] == [("/quintet", True)]
 
 

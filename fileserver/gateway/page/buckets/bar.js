@@ -61,7 +61,8 @@ export class BucketBar {
     this.element.hidden = !bucket || !this.settings.isKnown;
     if (this.element.hidden) return;
     const badges = this.settings.badgesOf(bucket);
-    setText(this.#hint, badges.length === 0 ? "This bucket is private, and versioning is off." : "");
+    const isPlain = badges.length === 0 && this.settings.covers(bucket);
+    setText(this.#hint, isPlain ? "This bucket is private, and versioning is off." : "");
     showBadges(this.#badges, badges);
     this.#link.href = bucketAddress(bucket);
     this.#connect.hidden = !this.rights.of(bucket).isAdmin;

@@ -15,6 +15,8 @@ export class BucketSettings extends EventTarget {
   /** The buckets of which only kept versions are left. A listing of files omits them. */
   emptied = [];
   #buckets;
+  /** The buckets that the user may see. */
+  #listed = new Set();
   /** As in the answer of `/buckets`, the longest prefix first. */
   #settings = [];
   #dueAtMs = 0;
@@ -25,6 +27,11 @@ export class BucketSettings extends EventTarget {
   constructor(buckets) {
     super();
     this.#buckets = buckets;
+  }
+
+  /** Return whether the server has listed a bucket. It omits the settings of forbidden ones, too. */
+  covers(bucket) {
+    return this.#listed.has(bucket);
   }
 
   /** Return the badges of a bucket. */
@@ -53,6 +60,7 @@ export class BucketSettings extends EventTarget {
     this.#dueAtMs = performance.now() + Math.max(leastMs, PAUSE_FACTOR * usualMs);
     if (found === undefined) return;
     this.#settings = found?.settings.sort((one, other) => other.prefix.length - one.prefix.length) ?? [];
+    this.#listed = new Set(found?.buckets);
     this.emptied = found?.emptied ?? [];
     this.isKnown = found !== null;
     this.#isDenied = found === null;

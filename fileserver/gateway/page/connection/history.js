@@ -69,8 +69,16 @@ export class History extends EventTarget {
     }
   }
 
+  /** Forget the changes and load them again, because the user may now see other ones. */
+  restart() {
+    this.#keep([]);
+    [this.#waiting, this.#version, this.isReady] = [[], null, false];
+    this.start();
+  }
+
   async #load(run) {
     const cluster = await this.#askCluster();
+    if (run !== this.#run) return;
     this.#version = cluster.version;
     this.keepsHistory = cluster.keepsHistory;
     this.#waiting = [];

@@ -1,36 +1,59 @@
 /**
- * Signs the user in when a server asks for it. The server keeps the token in a cookie that scripts can't read.
+ * Signs the user in when a server asks for it, and notices when that sign-in has ended.
  *
- * Browsers don't send that cookie to servers on other hosts. For these, the token stays in memory until the page closes.
+ * The server encrypts the token into a cookie that scripts can't read, and gives the page the key: its share. Browsers
+ * don't send that cookie to servers on other hosts. For these, the token stays in memory until the page closes.
  *
- * Events: `switch` when the user has signed in unprompted, so that no refused request is waiting to be repeated.
- * `sign-out` when the user has signed out, in any tab.
+ * Events:
+ * - `switch` when a visitor has signed in unprompted, so that no refused request is waiting to be repeated.
+ * - `suspend` when the servers no longer accept the sign-in, and `resume` if the same user then signs in again.
+ * - `end` when the user has signed out or been replaced, in any tab. This object is of no use afterwards.
  */
 
 import { shellWord } from "../users/scripts.js";
 import { showSignInPage } from "./sign_in_page.js";
 
+const NEVER = new Promise(() => {});
+
 export class Login extends EventTarget {
   /** The header that signs the user in without the cookie; empty until the form has been used. */
   authorization = {};
+  /** Counts the sign-ins, which tells whether a refused request had the current one. */
+  revision = 0;
   #settings;
+  /** The `{user, shares}` for whom this tab loads data, with a share for each host name; null for a visitor. */
+  #own;
+  /** The user whom the browser itself signs in, for example with a certificate. */
+  #browsersUser = null;
   /** The outcome of the sign-in page, while that is shown: many requests may need it at the same time. */
   #question = null;
+  #closeQuestion = () => {};
   #isDeclined = false;
-  /** The user and the token of `authorization`. */
-  #credentials = null;
+  #hasEnded = false;
   /** Settled once `switchTo` has ended. */
   #switching = null;
-  #signOuts = new BroadcastChannel(`quintet sign-out ${location.pathname}`);
 
   constructor(settings) {
     super();
     this.#settings = settings;
-    this.#signOuts.addEventListener("message", () => this.dispatchEvent(new Event("sign-out")));
+    this.#own = settings.signIn;
+    // A page that the Back button restores has missed the storage's events.
+    for (const type of ["storage", "pageshow"]) addEventListener(type, () => this.#followOtherTabs());
+  }
+
+  /** Whether this tab's user has signed in with the form. The servers may no longer accept that. */
+  get hasUser() {
+    return this.#own !== null;
+  }
+
+  /** Return what makes the cookie of a URL's host usable, or null. */
+  shareFor(url) {
+    return this.#own?.shares[url.hostname] ?? null;
   }
 
   /** Ask for a user and a token. Return whether the user has signed in. They are asked once, unless `again` is true. */
   async signIn(servers, { again = false } = {}) {
+    if (this.#hasEnded) return NEVER;
     if (this.#isDeclined && !again) return false;
     this.#question ??= this.#ask(servers, again).finally(() => {
       this.#question = null;
@@ -41,12 +64,11 @@ export class Login extends EventTarget {
     return isSignedIn;
   }
 
-  /** Get a valid sign-in after a request with the `refused` authorization got 401. Return whether there is one now. */
+  /** Get a valid sign-in after that of the `refused` revision got 401. Return whether there is one now. */
   async recover(servers, refused) {
     await this.#switching;
-    if (refused === this.authorization) return this.signIn(servers);
-    // A wrong token is answered late, and that answer has deleted the cookie of the newer sign-in.
-    return (await this.#openSession(servers, this.#credentials)) || this.signIn(servers);
+    this.#followOtherTabs();
+    return (refused !== this.revision && !this.#hasEnded) || this.signIn(servers);
   }
 
   /** Run a request that ends the current sign-in and returns `{token}`, and sign in with that. Return its result. */
@@ -69,24 +91,49 @@ export class Login extends EventTarget {
   }
 
   /** Return whether the server accepts a user and a token. */
-  async #openSession(servers, credentials) {
-    const body = JSON.stringify(credentials);
-    if (!(await servers.request("session", { method: "POST", body, accept: [400, 401] })).ok) return false;
-    if (credentials === this.#credentials) return true;
-    const bytes = new TextEncoder().encode(`${credentials.user}:${credentials.token}`);
-    this.#credentials = credentials;
+  async #openSession(servers, { user, token }) {
+    const body = JSON.stringify({ user, token });
+    const { ok, headers } = await servers.request("session", { method: "POST", body, accept: [400, 401] });
+    if (!ok) return false;
+    if (this.hasUser) await deleteCookie(servers); // Each sign-in has its own.
+    const shares = this.#own?.user === user ? this.#own.shares : {};
+    this.#own = { user, shares: { ...shares, [servers.url("").hostname]: headers.get("Page-Share") } };
+    const bytes = new TextEncoder().encode(`${user}:${token}`);
     this.authorization = { Authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
-    this.#settings.clientName = credentials.user;
+    this.revision += 1;
+    this.#settings.signIn = this.#own;
+    this.#settings.clientName = user;
     return true;
   }
 
-  #ask(servers, isVoluntary) {
-    return showSignInPage({
-      prompt: isVoluntary ? "Use the token that an admin gave you." : "This cluster shows its files only to its users.",
+  async #ask(servers, isVoluntary) {
+    const { hasUser } = this;
+    const previous = this.#own?.user ?? this.#browsersUser;
+    const signIn = async (credentials) => {
+      if (!(await this.#openSession(servers, credentials))) return false;
+      if (previous !== null && previous !== credentials.user) this.#dropDraftsAndEnd();
+      return true;
+    };
+    if (hasUser) this.dispatchEvent(new Event("suspend"));
+    const isSignedIn = await showSignInPage({
+      prompt: this.#prompt(isVoluntary),
       name: this.#settings.clientName,
       declining: isVoluntary ? "Cancel" : "Continue without signing in",
-      signIn: (credentials) => this.#openSession(servers, credentials),
+      signIn,
+      signedInElsewhere: new Promise((resolve) => (this.#closeQuestion = resolve)),
     });
+    if (hasUser && !isSignedIn) await this.signOut(servers);
+    if (this.#hasEnded) return NEVER; // One user's waiting requests must not be repeated for the next.
+    if (hasUser) this.dispatchEvent(new Event("resume"));
+    return isSignedIn;
+  }
+
+  #prompt(isVoluntary) {
+    if (!this.hasUser) {
+      return isVoluntary ? "Use the token that an admin gave you." : "This cluster shows its files only to its users.";
+    }
+    const hasDrafts = this.#settings.draftPaths.length > 0;
+    return `Sign in again to continue.${hasDrafts ? " Unsaved text is discarded unless the same user signs in." : ""}`;
   }
 
   /** Return the name of the user who has signed in, or null, and whether signing out is possible: a browser's
@@ -96,18 +143,57 @@ export class Login extends EventTarget {
     return { name: body.user, canSignOut: body.can_sign_out || "Authorization" in this.authorization };
   }
 
-  /** Show the name of a user who has signed in without the form: by a certificate. */
-  async greet(servers) {
+  /** Ask the server who is signed in. Where visitors have access, no 401 reveals that the cookie has expired. */
+  async check(servers) {
+    const { revision, hasUser } = this;
     const { name } = await this.user(servers);
-    if (name !== null) this.#settings.clientName = name;
+    if (revision !== this.revision) return;
+    if (hasUser) {
+      if (name !== this.#own?.user) await this.recover(servers, revision);
+    } else if (name !== null) {
+      this.#browsersUser = name;
+      this.#settings.clientName = name;
+    }
   }
 
   async signOut(servers) {
-    await servers.request("session", { method: "DELETE" });
-    this.authorization = {};
-    this.#credentials = null;
+    await deleteCookie(servers);
+    this.#settings.signIn = null;
     this.#settings.clientName = "";
-    this.#signOuts.postMessage(null);
-    this.dispatchEvent(new Event("sign-out"));
+    this.#dropDraftsAndEnd();
   }
+
+  /** Take over what another tab has done to the stored sign-in. */
+  #followOtherTabs() {
+    const stored = this.#settings.signIn;
+    if (this.#hasEnded || JSON.stringify(stored) === JSON.stringify(this.#own)) return;
+    const previous = this.#own?.user ?? this.#browsersUser;
+    if (stored === null) return this.#dropDraftsAndEnd();
+    // That tab has dropped the previous user's drafts, so any that are stored now are the new user's.
+    if (previous !== null && previous !== stored.user) return this.#end();
+    this.#own = stored;
+    this.revision += 1;
+    this.#isDeclined = false;
+    this.#settings.clientName = stored.user;
+    if (this.#question !== null) this.#closeQuestion();
+    else this.dispatchEvent(new Event(previous === null ? "switch" : "resume"));
+  }
+
+  #dropDraftsAndEnd() {
+    this.#settings.dropAllDrafts();
+    this.#end();
+  }
+
+  #end() {
+    this.#hasEnded = true;
+    this.#own = null;
+    this.authorization = {};
+    this.#settings.stopKeepingDrafts();
+    this.dispatchEvent(new Event("end"));
+  }
+}
+
+/** This only tidies up, so it may fail: a cookie is useless once its share is gone. */
+function deleteCookie(servers) {
+  return servers.request("session", { method: "DELETE", maySignIn: false }).catch(() => {});
 }

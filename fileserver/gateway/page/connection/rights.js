@@ -1,27 +1,36 @@
 /**
  * What the user may do, so that the page offers nothing else. The servers decide in any case.
  *
- * Events: `change` when the answers have changed.
+ * Events: `change` when the answers have changed, and then `narrow` if the user may see less than before.
  */
 
 const AGAIN_MS = 30_000;
+/** This bounds how long a tab shows what its user has lost access to. */
+const SIGNED_IN_AGAIN_MS = 3000;
 const RETRY_MS = 1000;
-const UNKNOWN = { write: [], is_admin: false };
-const LOCKED_OUT = { write: [], is_admin: false, is_signed_out: true };
+const UNKNOWN = { read: [], write: [], is_admin: false };
+const LOCKED_OUT = { read: [], write: [], is_admin: false, is_signed_out: true };
 
 export class Rights extends EventTarget {
   /** Settled once the first answer has come, or has failed to. */
   ready;
   #servers;
+  #login;
   #known = UNKNOWN;
   #latest = null;
+  #isAsking = false;
 
-  constructor(servers, settings) {
+  constructor(servers, login, settings) {
     super();
     this.#servers = servers;
+    this.#login = login;
     this.refresh();
     settings.addEventListener("change", () => this.refresh()); // Signing in sets the name.
-    setInterval(() => document.hidden || this.refresh(), AGAIN_MS);
+    const poll = () => document.hidden || this.#isAsking || this.refresh();
+    servers.addEventListener("denied", poll);
+    document.addEventListener("visibilitychange", poll);
+    setInterval(poll, AGAIN_MS);
+    setInterval(() => login.hasUser && poll(), SIGNED_IN_AGAIN_MS);
   }
 
   /** Whether a server has answered. Until then, no change is offered. */
@@ -42,6 +51,11 @@ export class Rights extends EventTarget {
   /** Whether an admin has to create an S3 key before the user can share links. */
   get needsKey() {
     return Boolean(this.#known.needs_key);
+  }
+
+  /** Return whether the user may read anything in a folder. */
+  mayReadIn(folder) {
+    return this.#known.read.some((prefix) => folder.startsWith(prefix) || prefix.startsWith(folder));
   }
 
   /** Return whether the user may change a file, or everything in a folder. */
@@ -80,18 +94,33 @@ export class Rights extends EventTarget {
   refresh() {
     const question = this.#servers.request("rights", { as: "json", accept: [401] });
     this.#latest = question;
-    this.ready = question.then(
+    this.#isAsking = true;
+    const answered = question.finally(() => {
+      if (question === this.#latest) this.#isAsking = false;
+    });
+    this.ready = answered.then(
       ({ status, body }) => {
-        if (question !== this.#latest) return;
-        const rights = status === 401 ? LOCKED_OUT : body;
-        if (JSON.stringify(rights) === JSON.stringify(this.#known)) return;
-        this.#known = rights;
-        this.dispatchEvent(new Event("change"));
+        if (question === this.#latest) this.#takeIn(status === 401 ? LOCKED_OUT : body);
       },
       () => {
         if (!this.isKnown && question === this.#latest) setTimeout(() => this.refresh(), RETRY_MS);
       },
     );
     return this.ready;
+  }
+
+  #takeIn(answer) {
+    if (answer.is_signed_out && this.#login.hasUser) {
+      this.#login.check(this.#servers).catch(() => {}); // The next answer leads here again.
+      return;
+    }
+    const before = this.#known;
+    const rights = { ...answer, read: answer.read ?? before.read }; // During an upgrade, other servers may omit it.
+    if (JSON.stringify(rights) === JSON.stringify(before)) return;
+    this.#known = rights;
+    this.dispatchEvent(new Event("change"));
+    const isStillReadable = (old) => rights.read.some((prefix) => old.startsWith(prefix));
+    const isNarrower = (before.is_admin && !rights.is_admin) || !before.read.every(isStillReadable);
+    if (isNarrower) this.dispatchEvent(new Event("narrow"));
   }
 }

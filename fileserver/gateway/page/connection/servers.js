@@ -2,6 +2,7 @@
  * Sends requests to one server of the cluster, and goes on with another one when that fails.
  *
  * Events: `change` when `state` or `currentId` may have changed. `edit` shortly after the last of the user's own changes.
+ * `denied` when a request got 403.
  */
 
 import { sentence } from "../parts/format.js";
@@ -64,9 +65,19 @@ export class Servers extends EventTarget {
     return new URL(path, this.#current.base);
   }
 
+  /** Return the URL for a download, a player or a frame, which can't send headers. Never show it or offer it as a link. */
+  urlWithShare(path) {
+    const url = this.url(path);
+    const share = this.#login.shareFor(url);
+    if (share !== null) url.search += `${url.search && "&"}page-share=${share}`;
+    return url;
+  }
+
   /** Return the headers that every request to a server needs. */
   headers(base, method = "GET") {
+    const share = this.#login.shareFor(base);
     return {
+      ...(share !== null && { "Page-Share": share }),
       // Cookies aren't sent to another host. The page's own server may be behind a proxy that needs this header itself.
       ...(base.origin !== location.origin && this.#login.authorization),
       // Behind a proxy that replaces Host, only this tells the server that a change comes from its own page.
@@ -126,7 +137,7 @@ export class Servers extends EventTarget {
     let key = this.newKey(path, options.method);
     let attemptsInDoubt = 0;
     for (let tries = 1; ; tries += 1) {
-      const { authorization } = this.#login;
+      const { revision } = this.#login;
       const response = await this.onAnyServer(async (base, givenUp) => {
         const either = signal ? AbortSignal.any([givenUp, signal]) : givenUp;
         // Chromium would join the parts of a file that it has stored with those of the next version.
@@ -144,8 +155,9 @@ export class Servers extends EventTarget {
         continue;
       }
       if ((response.ok || isInDoubt) && isChange(options.method) && path !== "session") this.noteEdit();
+      if (response.status === 403 && path !== "rights") this.dispatchEvent(new Event("denied"));
       if (response.ok || accept.includes(response.status)) return { ...response, isInDoubt };
-      if (response.status === 401 && maySignIn && (await this.#login.recover(this, authorization))) continue;
+      if (response.status === 401 && maySignIn && (await this.#login.recover(this, revision))) continue;
       // After 503, nothing was changed. The key or the condition takes care of an unknown outcome.
       if (![503, ...UNKNOWN_OUTCOMES].includes(response.status) || tries >= BUSY_TRIES) {
         const problem = problemIn(response.body);

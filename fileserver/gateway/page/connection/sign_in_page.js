@@ -1,4 +1,4 @@
-/** The page for signing in. The view stays behind it, unseen, so that unsaved work outlasts an expired sign-in. */
+/** The page for signing in. A visitor's view stays behind it, unseen, so that unsaved work outlasts it. */
 
 import { emblem } from "../emblem.js";
 import { element, setText } from "../parts/elements.js";
@@ -10,10 +10,12 @@ import { element, setText } from "../parts/elements.js";
  * @param {string} options.name the user to suggest
  * @param {string} options.declining the caption of the button that leaves the page
  * @param {({user, token}) => Promise<boolean>} options.signIn returns whether the server accepts the credentials
+ * @param {Promise} options.signedInElsewhere resolved when another tab has signed in
  */
-export async function showSignInPage({ prompt, name, declining, signIn }) {
+export async function showSignInPage({ prompt, name, declining, signIn, signedInElsewhere }) {
   let finish;
   const outcome = new Promise((resolve) => (finish = resolve));
+  signedInElsewhere.then(() => finish(true));
   const user = field("user", { value: name, autocomplete: "username", autocapitalize: "off", spellcheck: "false" });
   const token = field("token", { type: "password", autocomplete: "current-password" });
   const problem = element("p", { class: "problem", role: "alert" });

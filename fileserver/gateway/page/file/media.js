@@ -12,7 +12,7 @@ import { PDF } from "./kinds.js";
  */
 export function mediaView(servers, path, version, type, onerror) {
   // The version keeps the browser from joining ranges of different contents.
-  const url = servers.url(fileTarget(path, { version, preview: type === PDF ? "pdf" : null }));
+  const url = servers.urlWithShare(fileTarget(path, { version, preview: type === PDF ? "pdf" : null }));
   const isOwn = url.origin === location.origin;
   if (type === PDF) {
     if (isOwn) return element("iframe", { class: "document", src: url, title: "Preview" });

@@ -25,7 +25,7 @@ export async function download({ servers }, entries, { isExact = false } = {}) {
 }
 
 async function save(servers, target, name) {
-  const url = servers.url(target);
+  const url = servers.urlWithShare(target);
   // Browsers only save links to the page's own server.
   if (url.origin === location.origin) element("a", { href: url, download: name }).click();
   else saveBlob((await servers.request(target, { as: "blob" })).body, name);

@@ -18,13 +18,14 @@ export class Uploads {
   #queue = [];
   #running = 0;
   #cancelled = new AbortController();
+  #beforeUnload = (event) => this.#running > 0 && event.preventDefault();
   #progress = new UploadProgress({ oncancel: () => this.#cancelAll(), onretry: (failed) => this.#retry(failed) });
 
   constructor(servers, cluster, files) {
     this.#page = { servers, cluster, files };
     // A file that is dropped next to the target would replace the page.
     for (const type of ["dragover", "drop"]) addEventListener(type, (event) => event.preventDefault());
-    addEventListener("beforeunload", (event) => this.#running > 0 && event.preventDefault());
+    addEventListener("beforeunload", this.#beforeUnload);
   }
 
   /** Let the user choose files, or a folder, to be uploaded into a folder. */
@@ -97,6 +98,12 @@ export class Uploads {
     for (const [folder, uploads] of Map.groupBy(failed, (upload) => upload.folder)) {
       await attempt(() => this.#add(uploads, folder));
     }
+  }
+
+  /** Cancel all uploads, and let the page close without a question. */
+  abandon() {
+    this.#cancelAll();
+    removeEventListener("beforeunload", this.#beforeUnload);
   }
 
   #cancelAll() {

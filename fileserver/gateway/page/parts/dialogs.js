@@ -114,6 +114,11 @@ export function dismissNotices() {
   for (const notice of document.querySelectorAll("#notices .passing")) notice.remove();
 }
 
+/** Remove all notices, including problems and those with an action. */
+export function clearNotices() {
+  document.getElementById("notices").replaceChildren();
+}
+
 /** Run something for the user, and say why if it fails. */
 export async function attempt(run) {
   try {

@@ -1,15 +1,27 @@
 /**
- * What this browser remembers: the user's name, and text that hasn't been saved yet.
+ * What this browser remembers: the user's name and sign-in, and text that hasn't been saved yet.
  *
  * Everything also works without storage, for as long as the page is open.
  */
 
 const NAME_BYTES_MAX = 64;
 const DRAFT = "quintet.draft.";
+/** Like the cookie, this is separate for each cluster behind the same proxy. */
+const SIGN_IN = `quintet.sign-in.${location.pathname}`;
 
 export class Settings extends EventTarget {
   /** Only what the storage has refused. The rest is read from there each time, since other tabs change it too. */
   #memory = new Map();
+  #keepsDrafts = true;
+
+  /** The `{user, shares}` that all tabs use; null if nobody has signed in. */
+  get signIn() {
+    return JSON.parse(this.#get(SIGN_IN));
+  }
+
+  set signIn(value) {
+    this.#set(SIGN_IN, value && JSON.stringify(value));
+  }
 
   /** The name under which changes are recorded; empty if the user hasn't given one. */
   get clientName() {
@@ -47,7 +59,7 @@ export class Settings extends EventTarget {
 
   /** Remember unsaved text. Return false if it is only kept until the page is closed. */
   keepDraft(path, text, version) {
-    return this.#set(DRAFT + path, JSON.stringify({ text, version, atMs: Date.now() }));
+    return this.#keepsDrafts && this.#set(DRAFT + path, JSON.stringify({ text, version, atMs: Date.now() }));
   }
 
   /** Whether closing the page would lose unsaved text, because the storage is full or disabled. */
@@ -68,6 +80,12 @@ export class Settings extends EventTarget {
 
   dropAllDrafts() {
     for (const path of this.draftPaths) this.dropDraft(path);
+  }
+
+  /** Accept no more drafts from this tab, whose user has left. An editor would store one when it closes. */
+  stopKeepingDrafts() {
+    this.#keepsDrafts = false;
+    this.#memory.clear();
   }
 
   /** Let unsaved text follow a file that was renamed. Its version can only be read under the draft's `oldPath`. */

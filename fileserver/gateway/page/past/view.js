@@ -110,6 +110,8 @@ export class PastView {
     let rules = null;
     try {
       rules = await loadRules(this.#page, this.#folder, signal);
+      await this.#page.rights.ready;
+      signal.throwIfAborted();
       this.#showRules(rules);
       await (this.#at ? this.#showState(rules.rule, signal) : this.#showDeleted(signal));
     } catch (error) {
@@ -129,7 +131,7 @@ export class PastView {
   #showRules(rules) {
     const onclick = () => this.#act(() => changeRule(this.#page, this.#folder, rules));
     const text = rules.rule?.prefix === this.#folder ? "Change versioning" : "Set versioning";
-    this.#rule.hidden = false;
+    this.#rule.hidden = !this.#page.rights.mayReadIn(this.#folder); // The server omits the rules of forbidden folders.
     fill(this.#rule, element("span", {}, describeRules(rules, this.#folder)), rules.isAdmin && element("button", { onclick }, text));
   }
 

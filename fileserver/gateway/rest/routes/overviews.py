@@ -37,7 +37,8 @@ SIZED_FILES_MAX: Final = 100_000
 async def rights(_request: Request, upstream: Upstream) -> Response:
     """Answer ``GET /rights``."""
     found: Mapping[str, Any] = (await upstream.ask(queries.GetRights(), Status)).values
-    return json_response({**found, "write": [shown_path(each.encode()) for each in found["write"]]}, "no-store")
+    paths = {level: [shown_path(each.encode()) for each in found[level]] for level in ("read", "write")}
+    return json_response({**found, **paths}, "no-store")
 
 
 async def folder_sizes(request: Request, upstream: Upstream) -> Response:

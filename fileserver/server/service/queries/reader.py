@@ -424,6 +424,7 @@ class Reader:
         open_to_all = Rights.of(users[ANYONE].permissions).read if ANYONE in users else ()
         return answers.Status(
             {
+                "read": [each.decode(errors="replace") for each in rights.read],
                 "write": [each.decode(errors="replace") for each in rights.write],
                 "anyone_reads": [each.decode(errors="replace") for each in open_to_all],
                 "is_admin": rights.has_all,

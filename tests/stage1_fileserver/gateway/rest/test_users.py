@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
+from base64 import b64encode, urlsafe_b64decode
 from functools import partial
 
 import pytest
@@ -12,6 +12,12 @@ from tests.support.gateway import Web, web_next_to, web_with_users
 
 def basic(user: str, token: str) -> str:
     return f"Basic {b64encode(f'{user}:{token}'.encode()).decode()}"
+
+
+def page_headers(web: Web, user: str) -> dict[str, str]:
+    """Sign in as the page does, and return the headers that it then sends."""
+    headers = web("POST", "/session", f'{{"user": "{user}", "token": "secret"}}').headers
+    return {"Cookie": headers["set-cookie"].partition(";")[0], "Page_Share": headers["page-share"]}
 
 
 web = pytest.fixture(web_with_users, scope="module", name="web")
@@ -139,14 +145,43 @@ def test_signing_in_with_a_cookie(web: Web) -> None:
     assert answer.status == 204
     cookie, *attributes = answer.headers["set-cookie"].split("; ")
     assert attributes == ["HttpOnly", "SameSite=strict"]
-    assert web("GET", "/session", Cookie=cookie).json == {"user": "anna", "can_sign_out": True}
+    page = partial(web, Cookie=f"other=1; {cookie}", Page_Share=answer.headers["page-share"])
+    assert page("GET", "/session").json == {"user": "anna", "can_sign_out": True}
     assert web("GET", "/session").json["user"] is None
-    assert web("GET", "/files/conf/a", Cookie=cookie).status == 200
-    assert web("GET", "/files/other", Cookie=cookie).status == 403
+    assert page("GET", "/files/conf/a").status == 200
+    assert page("GET", "/files/other").status == 403
+    assert "conf/" in page("GET", "/rights").json["read"]
     for headers in ({"Sec_Fetch_Site": "cross-site"}, {"Origin": "http://evil.example"}):
-        assert web("GET", "/files/conf/a", Cookie=cookie, **headers).status == 403
+        assert page("GET", "/files/conf/a", **headers).status == 403
         assert web("POST", "/session", b'{"user": "anna", "token": "secret"}', **headers).status == 403
-    assert 'quintet-user=""' in web("DELETE", "/session", Cookie=cookie).headers["set-cookie"]
+    assert page("DELETE", "/session").headers["set-cookie"].startswith(f'{cookie.partition("=")[0]}=""; Max-Age=0')
+
+
+def test_neither_the_cookie_nor_the_share_signs_in_alone(web: Web) -> None:
+    cookie, share = page_headers(web, "root").values()
+    other_cookie, other_share = page_headers(web, "root").values()
+    name, _, value = cookie.partition("=")
+    assert b"secret" not in urlsafe_b64decode(value)
+    assert value not in other_cookie
+    for headers in (
+        {"Cookie": cookie},
+        {"Page_Share": share},
+        {"Cookie": cookie, "Page_Share": other_share},
+        {"Cookie": cookie, "Page_Share": "é"},
+        {"Cookie": f"{name}=é", "Page_Share": share},
+        {"Cookie": f"{name}=", "Page_Share": share},
+    ):
+        assert web("GET", "/files/conf/a", **headers).status == 401, headers
+    assert web("GET", "/files/conf/a", Cookie=f"{other_cookie}; {cookie}", Page_Share=share).status == 200
+
+
+def test_a_share_in_the_query_counts_only_for_reading(web: Web) -> None:
+    cookie, share = page_headers(web, "root").values()
+    for query in ("", "download=true&"):
+        answer = web("GET", f"/files/conf/a?{query}page-share={share}", Cookie=cookie)
+        assert (answer.body, answer.headers["cache-control"]) == (b"x", "no-store")
+    assert web("GET", f"/files/conf/a?page-share={share}").status == 401
+    assert web("DELETE", f"/files/conf/a?page-share={share}", Cookie=cookie).status in (400, 401)
 
 
 @pytest.mark.parametrize(
@@ -158,11 +193,19 @@ def test_the_cookie_is_secure_if_a_proxy_ends_tls(web: Web, headers: dict[str, s
     assert answer.headers["set-cookie"].endswith("; Secure")
 
 
-def test_a_cookie_with_a_wrong_token_is_removed(web: Web) -> None:
-    """Otherwise it would take precedence over the token that the browser then prompts for."""
-    answer = web("GET", "/files/conf/a", Cookie='other=1; quintet-user="YW5uYTpvbGQ="')  # anna:old
+def test_a_cookie_with_a_wrong_token_is_removed(own_web: Web) -> None:
+    headers = page_headers(own_web, "anna")
+    assert own_web("DELETE", "/users/anna", Authorization="Bearer root.secret").status in (200, 204)
+    answer = own_web("GET", "/files/conf/a", **headers)
     assert answer.status == 401
-    assert "Max-Age=0" in answer.headers["set-cookie"]
+    assert answer.headers["set-cookie"].startswith(f'{headers["Cookie"].partition("=")[0]}=""; Max-Age=0')
+
+
+@pytest.mark.parametrize("path", ["/", "/session", "/cluster", "/files"])
+def test_the_unencrypted_cookie_of_earlier_releases_is_ignored_and_removed(web: Web, path: str) -> None:
+    cookie = f"other=1; quintet-user={b64encode(b'anna:secret').decode()}"
+    assert web("GET", path, Cookie=cookie).headers["set-cookie"].startswith('quintet-user=""; Max-Age=0')
+    assert web("GET", "/files/conf/a", Cookie=cookie).status == 401
 
 
 def test_the_size_of_a_sign_in_is_limited_whatever_content_length_says(web: Web) -> None:
@@ -200,12 +243,12 @@ def test_only_an_admin_changes_rules_and_purges(own_web: Web) -> None:
 
 @pytest.mark.parametrize("target", ["/set?key=conf/a&val=y", "/delete?key=conf/a", "/%64elete?key=conf/a"])
 def test_the_cookie_is_no_permission_to_change_files_with_a_get(web: Web, target: str) -> None:
-    cookie = web("POST", "/session", '{"user": "root", "token": "secret"}').headers["set-cookie"].partition(";")[0]
-    answer = web("GET", target, Cookie=cookie, Sec_Fetch_Site="same-origin")
+    page = partial(web, "GET", **page_headers(web, "root"))
+    answer = page(target, Sec_Fetch_Site="same-origin")
     assert answer.status == 401
     assert "set-cookie" not in answer.headers, "the user stays signed in"
-    assert web("GET", target, Cookie=cookie, Authorization=basic("anna", "secret")).status == 403
-    assert web("GET", "/get?key=conf/a", Cookie=cookie).body == b"x"
+    assert page(target, Authorization=basic("anna", "secret")).status == 403
+    assert page("/get?key=conf/a").body == b"x"
 
 
 @pytest.mark.full

@@ -209,6 +209,7 @@ _REQUESTS: Final = (
     _request("DELETE /session"),
     _request("GET /files/a/1", "Authorization: {authorization}"),
     _request("GET /session", "Cookie: quintet-user={cookie}"),
+    _request("GET /session", "Cookie: quintet-ca978112ca1b={cookie}", "Page-Share: a"),  # The name is the share's hash.
     _request("GET /files/a/1", "Origin: {origin}"),
     _request("GET /", "Sec-Fetch-Site: {text}", "X-Forwarded-Proto: {text}", "X-Forwarded-Host: {host}"),
     _request("OPTIONS /files/a/1", "Origin: http://localhost", "Access-Control-Request-Method: {text}"),
