@@ -146,6 +146,7 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
         raise absence(name, then.instant)
     if is_tree and not recursive:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
+    run(require_upgraded(client.session))
     run(refuse_clash(client.session, then.name, then.instant.version))
     if rounding := run(describe_rounding(client.session, then.name, at)):
         warn(rounding)
@@ -165,7 +166,6 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
                 sys.exit(Exit.PARTLY_DONE)
             return
         if not options.is_dry_run:
-            run(require_upgraded(client.session))
             run(refuse_locked(client.session, [then.name]))
     version = client.info(then.name, at=chosen.version).version
     _confirm_file(client, then.name, version, chosen, options)
