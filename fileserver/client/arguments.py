@@ -16,16 +16,14 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
-from fileserver.client.explicit_prefixes import explicit_prefix, refuse_starred_target
 from fileserver.client.results import EscapedText, LiteralPath, has_escapes, returned_text
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
 from fileserver.model.access.users import USER_BYTES_MAX
-from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
+from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes, describe_timestamp, is_timestamp
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
 from fileserver.model.names import is_forbidden, is_too_long, stored_name
-from fileserver.model.unix_times import describe_timestamp, is_timestamp
 from fileserver.protocol.details import attributes_of
 from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, LineError
 
@@ -195,6 +193,8 @@ def encode_nonempty_prefix(prefix: AnyName) -> bytes:
 
 def encode_explicit_prefix(prefix: AnyName) -> bytes:
     """Encode the prefix of files to delete, rename or purge, which must say that it is one."""
+    from fileserver.client.explicit_prefixes import explicit_prefix  # noqa: PLC0415 - few programs need it
+
     return explicit_prefix(encode_nonempty_prefix(prefix))
 
 
@@ -422,6 +422,8 @@ def folder_target_error(name: bytes, folder: bytes) -> ValueError:
 
 def rename_all_command(prefix: AnyName, target: AnyName) -> commands.RenameAll:
     """Return the command that replaces a prefix."""
+    from fileserver.client.explicit_prefixes import refuse_starred_target  # noqa: PLC0415 - few programs need it
+
     old = encode_explicit_prefix(prefix)
     new = encode_nonempty_prefix(target)
     refuse_starred_target(encode_nonempty_prefix(prefix), new)

@@ -31,6 +31,7 @@ QUOTA_PREFIX_BYTES_MAX: Final = 255
 ATTRIBUTES_BYTES_MAX: Final = 8 * 1024
 """The most that a command can set, counting keys and values in UTF-8, without those that servers set."""
 MAX_FILE_BYTES_DEFAULT: Final = 1 << 30
+_YEAR_SECONDS: Final = 365 * 24 * 3600
 MAX_EXPTIME_SECONDS: Final = 10**12
 """The highest exptime. Deadlines in microseconds fit into 63 bits with it."""
 VERSION_MAX: Final = 2**63 - 1
@@ -128,6 +129,22 @@ def deadline_after(exptime: Exptime, clock_us: int) -> int:
 def remaining_seconds(deadline_us: int, clock_us: int) -> Exptime:
     """Return the whole seconds until a deadline, rounded up; 0 only if there is no deadline."""
     return max(1, -((clock_us - deadline_us) // MICROSECONDS)) if deadline_us else 0
+
+
+def is_timestamp(number: int, clock: Callable[[], float]) -> bool:
+    """Return whether a number is within a year of the Unix time, in seconds or milliseconds.
+
+    As an expiry, such a number would keep a file for more than 50 years.
+    """
+    if number <= _YEAR_SECONDS:
+        return False
+    now = int(clock())
+    return any(abs(seconds - now) <= _YEAR_SECONDS for seconds in (number, number // 1000))
+
+
+def describe_timestamp(number: int) -> str:
+    """Return the error message for such an expiry."""
+    return f"the expiry {number} is a Unix timestamp: pass the seconds from now, such as 3600 for an hour"
 
 
 def date_of(date_us: int) -> datetime | None:

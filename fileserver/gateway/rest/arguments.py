@@ -14,10 +14,9 @@ from fileserver.gateway.http.messages import Request
 from fileserver.host.http.errors import Problem
 from fileserver.model.access.users import USER_BYTES_MAX, Author
 from fileserver.model.commands import KEEP_EXPTIME
-from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Exptime, Name
+from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Exptime, Name, describe_timestamp, is_timestamp
 from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
 from fileserver.model.s3.links import Endpoint
-from fileserver.model.unix_times import describe_timestamp, is_timestamp
 
 _DIGITS_MAX: Final = 18
 _FILES: Final = b"/files/"

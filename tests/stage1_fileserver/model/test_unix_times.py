@@ -2,7 +2,7 @@
 
 import pytest
 
-from fileserver.model.unix_times import describe_timestamp, is_timestamp
+from fileserver.model.files import describe_timestamp, is_timestamp
 
 pytestmark = pytest.mark.covered
 
