@@ -15,7 +15,15 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from fileserver.client import AsyncClient, ClientError, LockHeldError, LockLostError, NoSuchFileError, TlsFiles
+from fileserver.client import (
+    AsyncClient,
+    BadRequestError,
+    ClientError,
+    LockHeldError,
+    LockLostError,
+    NoSuchFileError,
+    TlsFiles,
+)
 
 action, path, deadline, *servers = sys.argv[1:]
 seconds = float(deadline) or None
@@ -116,8 +124,8 @@ async def main():
             print(await globals()[action](client) or "done")
     except asyncio.CancelledError:
         print("cancelled")
-    except LockHeldError:
-        print("timed out")
+    except LockHeldError as error:
+        print(f"error: {error}" if isinstance(error, BadRequestError) else "timed out")
     except LockLostError:
         print("lost")
     except NoSuchFileError:

@@ -274,6 +274,7 @@ def test_waiters_share_one_queue_in_order_of_arrival(actors, server, client, nam
 def test_a_former_holder_changes_nothing_and_spares_its_successor(actors, server, client, name):
     actor = actors.start("overstay", name, actors.port_of(server))
     assert actor.stdout.readline() == "holding\n"
+    client.delete(name, client.stat(name).version)
     token = hold(client, name)
     actor.stdin.close()
     assert outcome(actor) == "lost"

@@ -134,7 +134,7 @@ async def test_dates_and_attributes_are_kept(make_cluster: MakeCluster, tmp_path
     async with AsyncClient([address(source)]) as client:
         await client.write("a/large b", noise(1, MIB), attributes=attributes)
         await client.write("a/small", b"x", attributes={"mtime": "5"})
-        await client.write("%01" * 1024, b"x")
+        await client.write(b"%01" * 1024, b"x")
         files = await client.dir(recursive=True)
     await fs(source, "backup", tmp_path / "new")
 

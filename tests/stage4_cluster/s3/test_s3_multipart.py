@@ -122,7 +122,7 @@ def test_an_upload_continues_on_another_server(cluster, bucket, files):
         parts = first, upload.put(7, b"end")
         for _ in range(2):
             assert upload.complete(*parts)["ETag"] == etag_for(LARGE, b"end")
-    file = files.read(f"{bucket.name}/a%20b/ü")
+    file = files.read(f"{bucket.name}/a b/ü")
     assert (file.content, file.version) == (LARGE + b"end", before + 1)
     last = bucket.get_object(Key="a b/ü", PartNumber=2)
     assert (last["Body"].read(), last["PartsCount"], last["ETag"]) == (b"end", 2, etag_for(LARGE, b"end"))
