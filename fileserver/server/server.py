@@ -22,10 +22,11 @@ from fileserver.host.process.shutdown import stop_in_order
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.versions import RELEASED_VERSION, UNRELEASED_VARIABLE
 from fileserver.server.directory import identity, last_state, stop_reason
-from fileserver.server.directory.operator_token_writer import was_run_by_earlier_release, write_operator_token
+from fileserver.server.directory.lockout import could_lose_clients
+from fileserver.server.directory.operator_token_writer import write_operator_token
 from fileserver.server.directory.quarantine import Replaced
 from fileserver.server.directory.stop_reason import StopReason
-from fileserver.server.exposure import may_have_remote_clients, why_exposed
+from fileserver.server.exposure import why_exposed
 from fileserver.server.frontends.limits import raise_open_files_limit
 from fileserver.server.member import Member, open_member
 from fileserver.server.ports import Ports
@@ -72,7 +73,7 @@ async def serve(
     stopped_by_client = trio.Event()
     async with stop_in_order() as stop_requested, AsyncExitStack() as stack:
         # Provisioning adds a user before the first client is served.
-        needs_users = provision is None and await run_in_thread(_could_lose_clients, config, directory, listening)
+        needs_users = provision is None and await run_in_thread(could_lose_clients, config, directory, listening)
         member = await open_member(stack, config, server_id, directory, listening.peer, needs_users=needs_users)
         store = member.backend.store
         await run_in_thread(opened)
@@ -107,11 +108,6 @@ async def serve(
             nursery.cancel_scope.cancel()
             identity.record_cluster_id(directory, member.node.replica)
             last_state.record(directory, store, member.node.replica)
-
-
-def _could_lose_clients(config: ClusterConfig, directory: Path, listening: ServerConfig) -> bool:
-    """Return whether this start is an upgrade after which, without users, clients on other machines are refused."""
-    return not is_open() and was_run_by_earlier_release(directory) and may_have_remote_clients(config, listening)
 
 
 async def _finishes_before(event: trio.Event, work: Callable[[], Awaitable[None]]) -> bool:

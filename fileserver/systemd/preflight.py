@@ -1,4 +1,4 @@
-"""Predict what would stop a server whose configuration is valid: its user's rights, its sandbox, and its ports."""
+"""Predict what would stop a server whose configuration is valid: rights, the sandbox, ports, or an upgrade."""
 
 from __future__ import annotations
 
@@ -11,16 +11,23 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from fileserver.client import Client, ClientError
 from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.host.http.probes import why_unhealthy
 from fileserver.host.logs.server_log import LOG_NAME
 from fileserver.host.ports import binding
 from fileserver.local_cluster.local_server import LocalServer
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.audit_log import AUDIT_LOG_NAME
-from fileserver.server.directory import pidfile
+from fileserver.server.directory import lockout, pidfile
+from fileserver.server.exposure import UPGRADE_WOULD_LOCK_OUT
 from fileserver.systemd import requirements, service
 from fileserver.systemd.unit import NAME, Unit
+from raftnode.network.tls.files import CertificateError
+from raftnode.storage.errors import StorageError
 
 _FIRST_UNPRIVILEGED_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+_ANSWER_SECONDS: Final = 5.0
 
 
 class _Account(NamedTuple):
@@ -47,7 +54,9 @@ def why_start_would_fail(
         return None
     if listen is not None:
         server = binding.with_host(server, listen)
-    return _why_unable_to_listen(server, directory, is_service=unit is not None)
+    if why := _why_unable_to_listen(server, directory, is_service=unit is not None):
+        return why
+    return _why_upgrade_is_refused(config, server, directory)
 
 
 def _certificate_files(config: ClusterConfig, server_id: int) -> list[Path]:
@@ -170,3 +179,29 @@ def _ports_in_use(server: ServerConfig, directory: Path) -> set[int]:
     if running is not None and running.ports:
         return {*running.ports}
     return {address.port for address in server.addresses.values()}
+
+
+# An upgrade without users
+
+
+def _why_upgrade_is_refused(config: ClusterConfig, server: ServerConfig, directory: Path) -> str | None:
+    if not lockout.could_lose_clients(config, directory, server):
+        return None
+    try:
+        return UPGRADE_WOULD_LOCK_OUT if _lacks_users(config, directory) else None
+    except StorageError as error:
+        return f"can't tell whether the cluster has users: {error}"
+
+
+def _lacks_users(config: ClusterConfig, directory: Path) -> bool:
+    """Prefer to ask the running server, since the machine may lack the memory for a second copy of its store."""
+    running = LocalServer.read(directory)
+    if running is not None and pidfile.is_held(directory / "pid"):
+        with (
+            suppress(ClientError, CertificateError),
+            Client([running.address], timeout_seconds=_ANSWER_SECONDS, tls=running.tls) as client,
+        ):
+            status = ServerStatus.parse(client.status())
+            if status.users or not why_unhealthy(status):  # Until it has caught up, it may not know of its users.
+                return not status.users
+    return lockout.has_data_without_users(config, directory)

@@ -9,6 +9,7 @@ say which cluster the data belongs to and who its members are; ``member_watch`` 
 ``copy_marks`` records clones and recovery drills.
 ``last_state`` detects a build that replays the log to a different result.
 ``lost_log`` recognizes a directory without its log, and ``full_disk`` frees the space to open one.
+``lockout`` recognizes an upgrade that would lock out the clients of a cluster without users.
 
 ``check`` and ``new_cluster`` are for servers that don't run: they look for damage, and make a new cluster of what one
 server has. Both get its state from ``replay``.

@@ -175,11 +175,20 @@ def test_strangers_learn_only_whether_a_server_is_ready(tmp_path: Path) -> None:
     in_own_network(serve_with_users, tmp_path)
 
 
+def check_config(directory: Path, *options: str) -> tuple[int, bool]:
+    """Return the exit status of ``--check-config``, and whether it has named the remedies."""
+    command = command_for(directory, 1, "--check-config", *options)
+    done = subprocess.run(command, env=program_environment(), capture_output=True, check=False)
+    return done.returncode, names_remedies(done.stderr)
+
+
 def upgrade(directory: Path, previous: Path) -> None:
     configure(directory, SERVER)
     for _ in range(2):  # Having run this release once doesn't count after going back.
         with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
             client.write("a", "1")
+            assert check_config(directory) == (2, True)
+        assert check_config(directory) == (2, True)
         for _ in range(2):
             done = subprocess.run(
                 command_for(directory, 1), env=program_environment(), capture_output=True, check=False
@@ -189,10 +198,14 @@ def upgrade(directory: Path, previous: Path) -> None:
             assert line_from(PUBLIC, WRITE).startswith(b"OK")
             assert http_from(PUBLIC, "/files/a", PROXY_HEADERS[0]) == (200, b"x")
             assert http_from(PUBLIC, "/status")[0] == 200
+    assert check_config(directory) == (0, False)
     with running(directory, 1):
         assert names_remedies(line_from(PUBLIC, WRITE))
     with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+        assert check_config(directory, "--open") == check_config(directory, "--listen", "127.0.0.1") == (0, False)
         client.users.add("root", admin=[""])
+        assert check_config(directory) == (0, False)
+    assert check_config(directory) == (0, False)
     with running(directory, 1):
         assert line_from(PUBLIC, WRITE).startswith(b"OK"), "the user is only in the log"
 
