@@ -175,6 +175,7 @@ async def test_a_replaced_server_that_was_down_ends_when_it_returns(make_cluster
     cluster.kill(3)
     said = change(cluster, (1, 2), "replace", *pairs(cluster, 3)[:1], f"127.0.0.1:{cluster.port(4)}")
     assert "now start server 4" in said
+    assert "\nadd --open if the other servers have it" in said
     assert "made by init, run bin/fileserver join there instead" in said
     assert '\nset "new_cluster": false' in said
     cluster.launch(4)

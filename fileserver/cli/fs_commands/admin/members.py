@@ -365,6 +365,8 @@ def _wait(cluster: ClusterAccess, client: Client, members_wanted: set[int]) -> N
     for server_id in silent:
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id].client}: {command}", err=True)
+    if not status.users:
+        click.echo("add --open if the other servers have it: otherwise a new one refuses other machines", err=True)
     click.echo('set "new_cluster": false in every cluster.json', err=True)
     join = as_typed("bin/fileserver join")
     invitation = as_typed("bin/fs members invite")
