@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-import select
+import selectors
 import socket
 import threading
 import time
@@ -70,6 +70,10 @@ def _listening(address: Address) -> Iterator[list[socket.socket]]:
 
 
 def _accepted(listeners: list[socket.socket]) -> Iterator[socket.socket]:
-    for listener in select.select(listeners, [], [], _POLL_SECONDS)[0]:
+    with selectors.DefaultSelector() as selector:  # select() fails for descriptors above 1,023.
+        for listener in listeners:
+            selector.register(listener, selectors.EVENT_READ, listener)
+        ready = [key.data for key, _ in selector.select(_POLL_SECONDS)]
+    for listener in ready:
         with suppress(OSError):
             yield listener.accept()[0]
