@@ -86,12 +86,13 @@ class Forecast:
         if old is None and now is None:
             return
         later = [each for each in changes if each.version > first.version and each.what != "expire"]
-        has_conflict = not all(map(self._mistake.selects, later))
+        staying = [each for each in later if not self._mistake.selects(each)]
+        has_conflict = any(not self._may_be_idle(name, each) for each in staying)
         # Equal content may still have other attributes.
         may_be_same = old and now and old.content == now.content
         may_have_expired = any(version > then.version for version, _ in model.expiries) and old
         self.earlier[name] = old and reverted(model, name, old)
-        if may_be_same or may_have_expired:
+        if may_be_same or may_have_expired or (staying and not has_conflict):
             self.doubtful.add(name)
         elif has_conflict:
             self.conflicts.add(name)
@@ -99,6 +100,13 @@ class Forecast:
             self.doubtful.add(name)
         if has_conflict:
             del self.earlier[name]
+
+    def _may_be_idle(self, name, change):
+        """Return whether a change may have left a file as it was, as a repeated chmod does. No rule records that."""
+        instants = self._model.instants
+        after = next((each for each in instants if each.version >= change.version), instants[-1])
+        old, new = (each.tree.files.get(name) for each in (self._instant_before(change), after))
+        return change.what == "write" and bool(old and new) and old._replace(tags=None) == new._replace(tags=None)
 
     def _has_hidden_states(self, name, changes, first):
         """Return whether a file may have been a lock, or has had states that matter between two instants."""
