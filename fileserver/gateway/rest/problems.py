@@ -38,8 +38,10 @@ _STATUS_OF_REASONS: Final = {
 class DetailedProblem(Problem):
     """A problem whose document has further members."""
 
-    def __init__(self, status: HTTPStatus, detail: str, members: Mapping[str, Any]) -> None:
-        super().__init__(status, detail)
+    def __init__(
+        self, status: HTTPStatus, detail: str, members: Mapping[str, Any], headers: Mapping[str, str] | None = None
+    ) -> None:
+        super().__init__(status, detail, headers)
         self._members: Final = members
 
     def document(self) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
@@ -12,6 +13,7 @@ from fileserver.client.errors import ClientError, DeniedError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.http.perimeter import Perimeter
 from fileserver.gateway.rest.authentication import principal_of, sign_in_needed
+from fileserver.gateway.rest.problems import DetailedProblem
 from fileserver.gateway.upstreams import Upstreams
 from fileserver.host.http.probes import only_readiness
 from fileserver.host.ports.perimeter import is_stranger
@@ -22,6 +24,7 @@ MONITORING_PATHS: Final = frozenset({"/status", "/metrics", "/cluster"})
 """A private network can use these on any cluster, also without a majority."""
 INTERNAL_PATHS: Final = MONITORING_PATHS | {"/s3-settings"}
 _CONFIRM_SECONDS: Final = 1.0
+_match_id_end: Final = re.compile(rb"id_ends_with=([0-9a-f]{8})").fullmatch
 
 
 @attrs.frozen
@@ -38,7 +41,21 @@ class Strangers:
         if self._perimeter.may_refuse(request):
             await self._perimeter.admit(request)
         if not (await self._perimeter.lacks_users() or await self._is_signed_in(request)):
-            raise sign_in_needed(request)
+            problem = sign_in_needed(request)
+            if cluster_id := await self._completed_id(request):
+                raise DetailedProblem(problem.status, problem.detail, {"cluster_id": cluster_id}, problem.headers)
+            raise problem
+
+    async def _completed_id(self, request: Request) -> str | None:
+        """Return the id of the cluster, or of a predecessor, if the sender already knows its random end.
+
+        That lets the page recognize another server of its cluster before it sends any credentials there.
+        """
+        match = _match_id_end(request.raw_query)
+        if match is None or (status := await self._upstreams.status()) is None:
+            return None
+        ids = (status.cluster_id or "", *status.predecessors)
+        return next((each for each in ids if each.endswith(match[1].decode())), None)
 
     async def may_see_details(self, request: Request) -> bool:
         """Return whether a response that everybody gets may have details. Without credentials, this never waits."""

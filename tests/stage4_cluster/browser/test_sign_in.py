@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from contextlib import contextmanager
+from email.message import Message
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
 
 import pytest
+import trio
 from playwright.sync_api import expect
 
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
-from tests.support.browser import Visit
+from tests.support.browser import Visit, sign_in
 from tests.support.clusters import ProcessCluster
 
 
@@ -107,6 +113,66 @@ def test_the_user_stays_signed_in_with_a_server_on_another_host(
         expect(page.get_by_label("Content", exact=True)).to_have_text("off")
     finally:
         cluster.resume(1)
+
+
+@contextmanager
+def other_program(port: int) -> Iterator[list[tuple[str, Message]]]:
+    """Run a web server that is ready and asks every page to sign in. Yield the paths and headers that it receives."""
+    received = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            received.append((self.path, self.headers))
+            self.answer(200 if self.path == "/readyz" else 401)
+
+        def do_OPTIONS(self) -> None:
+            self.answer(200)
+
+        def answer(self, status: int) -> None:
+            self.send_response(status)
+            self.send_header("Access-Control-Allow-Origin", self.headers["Origin"])
+            self.send_header("Access-Control-Allow-Credentials", "true")
+            self.send_header("Access-Control-Allow-Headers", "Authorization, Page-Share, X-Forwarded-For")
+            self.end_headers()
+            self.wfile.write(b"{}")
+
+        def log_message(self, *_: object) -> None:
+            """Log nothing."""
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as program:
+        thread = Thread(target=program.serve_forever, args=(0.05,))
+        thread.start()
+        try:
+            yield received
+        finally:
+            program.shutdown()
+            thread.join()
+
+
+@pytest.mark.slow
+def test_a_failover_on_the_internet_signs_in_only_to_the_cluster(
+    cluster: ProcessCluster, visit: Visit, token: str
+) -> None:
+    as_stranger = {"X-Forwarded-For": "203.0.113.7"}
+    page = visit("#/file/conf/app", expected=("Failed to load resource", "ERR_"), extra_http_headers=as_stranger)
+    sign_in(page, "anna", token)
+    expect(page.locator("#connection")).to_have_text("Connected to server 1")
+    guess = page.request.get(f"http://127.0.0.1:{cluster.port(3) + 100}/status?id_ends_with=00000000")
+    assert (guess.status, "cluster_id" in guess.json()) == (401, False)
+    trio.run(cluster.stop, 2)
+    with other_program(cluster.port(2) + 100) as received:
+        cluster.pause(1)
+        try:
+            expect(page.locator("#connection")).to_have_text(re.compile("Connected to server [345]"))
+            with Client(
+                f"127.0.0.1:{cluster.port(3)}", auth=("operator", read_operator_token(cluster.place(3)) or "")
+            ) as admin:
+                admin.write("conf/app", "off")
+            expect(page.get_by_label("Content", exact=True)).to_have_text("off")
+        finally:
+            cluster.resume(1)
+    assert any(path.startswith("/status") for path, _ in received)
+    assert [name for _, headers in received for name in ("Authorization", "Page-Share") if name in headers] == []
 
 
 @pytest.mark.full

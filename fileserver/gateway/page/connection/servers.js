@@ -8,6 +8,8 @@
 import { sentence } from "../parts/format.js";
 
 const PROBE_TIMEOUT_MS = 3000;
+/** As in `strangers.py`. */
+const ID_END_DIGITS = 8;
 const SEARCH_AGAIN_MS = 1000;
 const EDIT_PAUSE_MS = 300;
 const BUSY_TRIES = 5;
@@ -205,7 +207,7 @@ export class Servers extends EventTarget {
     this.#givenUp.abort();
     this.#givenUp = new AbortController();
     try {
-      const probes = this.#all.map((each, index) => probe(each, index > 0, this.#clusterId, this.headers(each.base)));
+      const probes = this.#all.map((each, index) => probe(each, index > 0, this.#clusterId));
       this.#current = await Promise.any(probes);
       this.#enter("connected");
     } catch {
@@ -224,15 +226,15 @@ function isChange(method = "GET") {
   return !["GET", "HEAD"].includes(method);
 }
 
-/** Return the server if it can serve, else throw. From here, a learned address may lead to another cluster. */
-async function probe(server, isLearned, clusterId, headers) {
-  const ask = (path, options = {}) =>
-    fetch(new URL(path, server.base), { ...options, signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
+/**
+ * Return the server if it can serve, else throw. From here, a learned address may lead to another cluster or another
+ * program, so this sends no credentials. Where the status needs them, its 401 completes the end of the cluster's id.
+ */
+async function probe(server, isLearned, clusterId) {
+  const ask = (path) => fetch(new URL(path, server.base), { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
   if (!(await ask("readyz")).ok) throw new Error(`server ${server.id} isn't ready`);
   if (isLearned) {
-    let status = await ask("status");
-    // Only the internet has to sign in. Otherwise the credentials stay here until the cluster is known to be ours.
-    if (status.status === 401) status = await ask("status", { headers, credentials: "include" });
+    const status = await ask(`status?id_ends_with=${clusterId?.slice(-ID_END_DIGITS)}`);
     const { cluster_id: found, predecessors = [] } = await status.json();
     if (![found, ...predecessors].includes(clusterId)) throw new Error(`${server.base} leads to another cluster`);
   }
