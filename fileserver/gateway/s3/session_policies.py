@@ -27,6 +27,8 @@ _has_special_character: Final = re.compile(r"[*?$]").search
 _is_action: Final = re.compile(r"\*|[A-Za-z0-9*?-]+:[A-Za-z0-9*?]+").fullmatch
 _is_s3_arn: Final = re.compile(rf"{ARN}[^\s/:][^/:]*(/.*)?(?<!\s)", re.DOTALL).fullmatch
 _match_other_arn: Final = re.compile(r"arn:[^:]+:(?!s3:)(?P<service>[a-z0-9-]+):").match
+_is_for_objects: Final = re.compile(r"s3:((get|put|delete)object|abortmultipartupload|listmultipartuploadparts)").match
+_is_listing: Final = re.compile(r"s3:listbucket(versions|multipartuploads)?").fullmatch
 _PLAIN_FORMS: Final = {
     "s3:deleteobjectversion": "s3:deleteobject",
     "s3:deleteobjectversiontagging": "s3:deleteobjecttagging",
@@ -132,13 +134,17 @@ def _parse_statement(found: object) -> _Statement | None:
         if found["Effect"] == "Deny":
             _check_denied_resource(resource, actions)
     arns = tuple(filter(None, map(_as_s3_arn, resources)))
-    return _Statement(
+    statement = _Statement(
         allows=found["Effect"] == "Allow",
         actions=tuple(_compile(each.lower()) for each in actions),
         resources=tuple(map(_compile, arns)),
         conditions=_parse_conditions(found.get("Condition", {})),
         arns=arns,
     )
+    if not statement.allows:
+        for action in actions:
+            _check_denial_can_apply(action, statement)
+    return statement
 
 
 def _check_denied_action(action: str) -> None:
@@ -162,6 +168,22 @@ def _check_denied_resource(resource: str, actions: list[str]) -> None:
     if not is_valid:
         advice = f"write it like {ARN}bucket/folder/*, without a region or an account"
         raise _refusal(f"The Resource {_shown(resource)} of a Deny isn't the ARN of a bucket or of objects: {advice}")
+
+
+def _check_denial_can_apply(action: str, statement: _Statement) -> None:
+    """Refuse a Deny that is well-formed, but confuses a bucket with its objects, and so matches no request."""
+    if _is_of_other_service(action):
+        return
+    matches = _compile(action.lower())
+    if not any(matches(each) for each in AMAZON_ACTIONS if not _is_for_objects(each)):
+        if statement.conditions:
+            why = f"only listings have an {_PREFIX_KEY}: deny it in a statement without a Condition"
+            raise _refusal(f"The Action {_shown(action)} of a Deny would have no effect, because {why}")
+        if not any(symbol in arn for arn in statement.arns for symbol in "/*?"):
+            raise _refusal(f"The Action {_shown(action)} of a Deny needs a Resource for objects, such as {ARN}bucket/*")
+    elif all("/" in arn for arn in statement.arns) and all(map(_is_listing, filter(matches, AMAZON_ACTIONS))):
+        advice = f"such as {ARN}bucket. To deny only some listings, add a Condition on {_PREFIX_KEY}"
+        raise _refusal(f"The Action {_shown(action)} of a Deny needs a bucket as its Resource, {advice}")
 
 
 def _is_of_other_service(action: str) -> bool:

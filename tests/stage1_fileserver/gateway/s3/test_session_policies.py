@@ -146,6 +146,28 @@ def test_a_denial_that_was_written_for_amazon_is_accepted(resource):
     assert [policy.allows(f"s3:{each}", ARN + "b/k") for each in ("GetObject", "PutObject")] == [False, True]
 
 
+@pytest.mark.parametrize(
+    ("actions", "wrong", "right"),
+    [
+        ("s3:GetObject", "b", "b/*"),
+        (["s3:ListBucket", "s3:DeleteObject*"], "b", "b*"),
+        ("s3:ListBucket", "b/*", "b"),
+        (["s3:GetObject", "s3:ListBucketVersions"], "b/private/*", "b"),
+    ],
+)
+def test_a_denial_that_confuses_a_bucket_with_its_objects_is_refused(actions, wrong, right):
+    with pytest.raises(S3Error, match=r"MalformedPolicyDocument.*of a Deny needs a"):
+        policy_of(allow(), deny(actions, ARN + wrong))
+    assert policy_of(deny(actions, [ARN + wrong, ARN + right]), deny("s3:*", ARN + wrong)).statements
+
+
+def test_a_denial_of_objects_by_a_listings_prefix_is_refused():
+    condition = {"Condition": {"StringLike": {"s3:prefix": "private/*"}}}
+    with pytest.raises(S3Error, match=r"MalformedPolicyDocument.*GetObject.*only listings"):
+        policy_of(allow(), deny(["s3:ListBucket", "s3:GetObject"]) | condition)
+    assert not policy_of(allow(), deny("s3:ListBucket") | condition).allows("s3:ListBucket", ARN + "b", "private/")
+
+
 def test_denying_an_action_denies_its_form_for_versions_but_allowing_it_does_not():
     forms = {(needs.action, needs.for_version) for needs in ACTIONS.values() if needs.for_version}
     forms |= {("ListBucket", "ListBucketVersions"), ("GetObjectAttributes", "GetObjectVersionAttributes")}

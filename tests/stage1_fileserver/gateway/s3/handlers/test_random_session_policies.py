@@ -75,6 +75,11 @@ def random_statement(random):
     if operators := random.sample(("StringLike", "StringEquals"), random.choice((0, 0, 0, 0, 1, 1, 2))):
         key = random.choice(("s3:prefix", "S3:Prefix"))
         statement["Condition"] = {each: {key: one_or_more(random, prefix)} for each in operators}
+    if effect == "Deny":  # Each of its actions needs a resource of its kind, and only listings have a prefix.
+        resources = statement["Resource"] if isinstance(statement["Resource"], list) else [statement["Resource"]]
+        statement["Resource"] = [*resources, f"{ARN}unused", f"{ARN}unused/*"]
+        if operators:
+            statement["Action"] = "s3:List*"
     return statement
 
 
