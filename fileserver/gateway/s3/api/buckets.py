@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from fileserver.client.access.leftovers import describe_leftovers
+from fileserver.client.access.leftovers import describe_leftovers, remove_leftovers
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -226,8 +226,11 @@ async def _needs_object_lock(call: S3Call) -> bool:
 
 
 async def _exists(call: S3Call) -> bool:
-    has_files = bool(await call.files(ListFiles(call.target.marker, limit=1)))
-    return has_files or await call.outlasts_its_files(call.target)
+    return await _has_files(call) or await call.outlasts_its_files(call.target)
+
+
+async def _has_files(call: S3Call) -> bool:
+    return bool(await call.files(ListFiles(call.target.marker, limit=1)))
 
 
 def _exists_already(call: S3Call) -> S3Error:
@@ -254,6 +257,8 @@ async def _prepare_settings(call: S3Call, stored_tags: str, ownership: str) -> s
         if await _exists(call):
             if stored_tags:
                 raise _exists_already(call)
+            if not await _has_files(call):  # Only versions are left. They keep their protection and the other settings.
+                return await remove_leftovers(upstream, marker)
             break
         try:
             if lifecycle:

@@ -178,6 +178,18 @@ def test_create_bucket_says_what_it_has_removed(site):
     assert "again/" not in site.settings()
 
 
+def test_create_bucket_does_not_publish_a_deleted_bucket_again_because_it_has_versions(site):
+    site.create_public_and_expiring("kept")
+    site.root.keep("kept/", days=7)
+    site.root.write("kept/old", "1")
+    site.root.delete_all("kept/")
+    headers = site.s3.create_bucket(Bucket="kept")["ResponseMetadata"]["HTTPHeaders"]
+    assert headers.get("x-quintet-removed") == f"{BOTH} of an earlier bucket"
+    settings = site.settings()["kept/"]
+    assert (settings["public"], settings["expiring"]) == (PLAIN["public"], False)
+    assert site.s3.list_object_versions(Bucket="kept", Prefix="old")["Versions"]
+
+
 @pytest.mark.parametrize(("user", "folder"), [("root", "first"), ("owner", "second/inner")])
 def test_mkdir_removes_the_policy_and_the_lifecycle_rules_of_a_deleted_bucket(site, user, folder):
     bucket = folder.partition("/")[0]
