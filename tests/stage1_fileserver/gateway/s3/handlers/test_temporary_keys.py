@@ -142,8 +142,10 @@ def test_a_policy_never_widens_its_parent_and_follows_the_parent_s_permissions(s
     s3 = site.s3({"Effect": "Allow", "Action": "*", "Resource": "*"})
     assert read(s3, "out/k") == b"b/out/k"
     assert error_of(read, s3=s3, key="k", bucket="c") == "AccessDenied"
-    for setting in (s3.get_bucket_versioning, s3.delete_bucket_cors, s3.create_bucket, s3.delete_bucket):
+    for setting in (s3.get_bucket_versioning, s3.delete_bucket_cors, s3.delete_bucket):
         assert error_of(setting, Bucket="b") == "AccessDenied"
+    assert error_of(s3.create_bucket, Bucket="b") == "BucketAlreadyOwnedByYou"
+    assert error_of(s3.create_bucket, Bucket="missing") == "AccessDenied"
     assert error_of(s3.delete_object, Bucket="b", Key="in/k", BypassGovernanceRetention=True) == "AccessDenied"
     site.files.users.change("anna", admin=[], read=["b/in/"])
     assert error_of(read, s3=s3, key="out/k") == "AccessDenied"
