@@ -82,8 +82,8 @@ def problem_for(exception: Exception) -> Problem:
         case ClientError(error=error) if error is not None and (problem := _problem_of(error)):
             return problem
         case DataLossError():
-            why = f"nothing was changed: {exception.loss}; add allow_loss=true to accept the loss"
-            return DetailedProblem(HTTPStatus.BAD_REQUEST, why, {"would_lose": [*exception.paths]})
+            detail = f"nothing was changed: {exception.loss}; add allow_loss=true to accept the loss"
+            return DetailedProblem(HTTPStatus.BAD_REQUEST, detail, {"would_lose": [*exception.paths]})
         case ClashError() | SplitDatabaseError():
             return Problem(HTTPStatus.CONFLICT, str(exception))
         case BadRequestError():
