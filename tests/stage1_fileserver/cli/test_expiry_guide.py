@@ -600,11 +600,14 @@ def test_a_deadline_that_was_removed_before_the_chosen_date_is_no_news(scene, ca
 @pytest.mark.parametrize("way", [*FILE_REVERTS, *FOLDER_REVERTS])
 @pytest.mark.parametrize("change", [Client.delete, lambda client, name: client.write(name, "2", keep_expiry=True)])
 def test_a_revert_says_when_it_leaves_a_deadline_that_nothing_dates(scene, way, change, caplog):
-    scene.folder = f"late-{scene.folder}"
-    scene.a = f"{scene.folder}a"
-    scene.old = scene.client.write(scene.a, "permanent")
-    scene.client.touch(scene.a, TTL)
-    scene.client.keep(scene.folder)
+    while True:  # The rule must begin at that version, but another test's file may expire in between.
+        scene.folder = f"late-{scene.folder}"
+        scene.a = f"{scene.folder}a"
+        scene.old = scene.client.write(scene.a, "permanent")
+        scene.client.touch(scene.a, TTL)
+        scene.client.keep(scene.folder)
+        if scene.client.status()["version"] == scene.old:
+            break
     change(scene.client, scene.a)
     assert re.search(r'expires|will expire|"expiring":1', notices(scene.do(way), caplog))
 
