@@ -73,6 +73,7 @@ _DATE: Final[Json] = {"type": "string", "format": "date-time"}
 _WHEN: Final[Json] = {**_TEXT, "pattern": "^([0-9]{1,18}|[0-9]{4}-.+)$"}
 _WHEN_OR_AGE: Final[Json] = {**_TEXT, "pattern": "^(0|[1-9][0-9]{0,17}|[0-9]{4}-.+|([0-9.]+[wdhms])+)$"}
 _FOLDER: Final[Json] = {**_PATH, "pattern": r"^[\s\S]*[/]$"}
+_EXPLICIT_PREFIX: Final[Json] = {**_PATH, "pattern": r"^([\s\S]*[/_.:-]|[\s\S]+[*])$"}
 _INSTANT: Final = _object(
     {"version": _WHOLE, "date": {**_MODIFIED, "description": "of the last change up to that version"}}
 )
@@ -256,8 +257,8 @@ def _operation(summary: str, responses: Json, *errors: str, parameters: tuple[st
 
 
 def _change(summary: str, responses: Json, *errors: str, parameters: tuple[str, ...] = (), **others: Any) -> Json:
-    """Describe an operation that changes files."""
-    return _operation(summary, responses, *errors, "422", parameters=(*parameters, "Idempotency-Key"), **others)
+    """Describe an operation that changes files. Any of them can meet a held lock."""
+    return _operation(summary, responses, *errors, "409", "422", parameters=(*parameters, "Idempotency-Key"), **others)
 
 
 def _ok(description: str, content: Json, *headers: str) -> Json:
@@ -383,7 +384,7 @@ _PARAMETERS: Final[Json] = {
     "format": _query(
         "format", "`zip` returns the files themselves, and takes only `prefix`.", {**_TEXT, "enum": ["json", "zip", ""]}
     ),
-    "deleted_prefix": _required("prefix", f"The beginning of the paths. It {_EXPLICIT}.", _PATH),
+    "deleted_prefix": _required("prefix", f"The beginning of the paths. It {_EXPLICIT}.", _EXPLICIT_PREFIX),
     "prefix": _query("prefix", "Only files whose paths begin with this.", _TEXT),
     "after_name": _query("after", "Only files after this name, such as the last `next`.", _TEXT),
     "limit": _query("limit", "How many files and folders to return at most.", _WHOLE),
