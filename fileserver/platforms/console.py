@@ -29,6 +29,10 @@ if sys.platform == "win32":
         """Exit as after Ctrl+C. Raising the signal would exit with status 3, which means a version conflict."""
         os._exit(_CONTROL_C_EXIT)
 
+    def is_reader_gone(stream: TextIO) -> bool:
+        """Return False, because Windows reveals a closed pipe only to a write."""
+        return False
+
     def is_interactive(stream: TextIO) -> bool:
         """Return whether an open stream is a console. ``isatty`` is also true for NUL."""
         return stream.isatty() and _add_console_mode(stream, 0)
@@ -118,11 +122,8 @@ else:
     def prepare_output() -> None:
         """Leave the standard streams as they are."""
 
-
-def is_reader_gone(stream: TextIO) -> bool:
-    """Return whether the other end of an output pipe is closed. Windows reveals that only to a write."""
-    if sys.platform == "win32":
-        return False
-    poller = select.poll()
-    poller.register(stream, select.POLLOUT)
-    return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))
+    def is_reader_gone(stream: TextIO) -> bool:
+        """Return whether the other end of an output pipe is closed."""
+        poller = select.poll()
+        poller.register(stream, select.POLLOUT)
+        return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))
