@@ -11,7 +11,6 @@ from typing import Final, NamedTuple, Protocol
 from fileserver.client.arguments import DateOfAge, When, check_when
 from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, UnknownPastError
-from fileserver.client.explicit_prefixes import starred
 from fileserver.client.results import Instant
 from fileserver.client.session import status_in
 from fileserver.model.answers import FoundInstant
@@ -195,6 +194,8 @@ async def _explained(
             more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
             text += f", or use --skip-unknown to leave out what isn't known: {', '.join(texts[:NAMED_MAX])}{more}"
     else:
+        from fileserver.client.explicit_prefixes import starred  # noqa: PLC0415 - few programs need it
+
         folder = name
         if not is_prefix and b"/" in name:
             folder = name[: name.rfind(b"/") + 1]
