@@ -1,5 +1,6 @@
 """What the files of the real SQLite look like."""
 
+import re
 import sqlite3
 from contextlib import closing
 
@@ -39,3 +40,20 @@ def test_a_rollback_journal_saves_the_old_header(tmp_path):
     assert has_pages_to_restore(journal)
     assert sqlite_files.saved_header_in(journal) == files[b"db"][:HEADER_BYTES]
     assert sqlite_files.saved_header_in(journal[: journal.index(b"SQLite") + HEADER_BYTES - 1]) is None
+
+
+def test_only_a_database_and_its_journals_form_pairs():
+    assert sqlite_files.pairs_with(b"db") == [b"db-journal", b"db-wal"]
+    assert sqlite_files.pairs_with(b"db-wal") == sqlite_files.pairs_with(b"db-journal") == [b"db"]
+    assert sqlite_files.pairs_with(b"db-shm") == []
+
+
+@pytest.mark.parametrize(("mode", "journal"), [("persist", "db-journal"), ("wal", "db-wal")])
+def test_the_advised_checkpoint_empties_a_journal(tmp_path, mode, journal):
+    path = tmp_path / journal
+    with closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as database:
+        database.executescript(f"pragma journal_mode={mode}; create table a(x)")
+        assert path.stat().st_size
+        for statement in re.findall(r"PRAGMA [^\s;]+", sqlite_files.how_to_checkpoint(journal.encode())):
+            database.execute(statement)
+        assert not path.exists() or not path.stat().st_size

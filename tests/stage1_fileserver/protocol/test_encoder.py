@@ -28,7 +28,7 @@ from fileserver.protocol import fields
 from fileserver.protocol.encoder import encode_line, encode_put, encode_request
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from fileserver.protocol.parser import RequestParser
-from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
+from fileserver.protocol.requests import Begin, Commit, Control, Relay, Request, SetDetails
 
 ONCE = RequestId(b"me", 7)
 _NAMES = st.text("aZ09/%.é日", min_size=1, max_size=20).map(str.encode)
@@ -223,3 +223,9 @@ def test_an_import_sends_the_origin_after_the_date() -> None:
     command = ImportFile(b"a", b"", 9, attributes=fold_origin((), (3, 4)), modified_us=5)
     encoded = b"".join(encode_request(Proposal((command,))))
     assert encoded.startswith(b"attributes 2 5 3,4\r\n")
+
+
+def test_only_a_relayed_status_needs_no_permission() -> None:
+    assert Relay(1, b"status\r\n").is_for_status
+    assert Relay(1, b"status-disk\r\n").is_for_status
+    assert not Relay(1, b"status\r\nread secret\r\n").is_for_status
