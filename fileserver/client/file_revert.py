@@ -171,7 +171,7 @@ async def _refuse_split(session: AnySession, name: Name, version: int, at: Chose
 
 async def _version_at(session: AnySession, name: Name, at: Chosen) -> int:
     instant = at.version
-    if at.date_us:  # That version is only the last change of the reverted file, which others may have followed.
+    if at.date_us:  # The instant's version is the reverted file's last change, so the journal's may be later.
         found = await session.call(FindInstant(at.date_us, is_date=True, is_prefix=False, name=name))
         instant = expect(FoundInstant, found).instant.version
     return expect(Details, await session.call(Info(name, version=At(instant)))).file.version

@@ -79,7 +79,7 @@ def would_vote(raft: Raft, *voters: ServerId) -> None:
 
 
 def test_a_new_cluster_waits_for_servers_that_may_remember() -> None:
-    """Those that don't answer may have all the data."""
+    """The servers that don't answer may have all the data."""
     raft = new_server()
     for _ in range(20):
         step(raft, Timeout(), raft.deadline_us)
