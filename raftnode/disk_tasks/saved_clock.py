@@ -3,11 +3,13 @@
 The clock isn't flushed. After a power cut the saved reading may be old, and may date from another term than the log.
 Then it is ignored, and the clock goes on from the last time stamp in the log. That is no earlier than the start of the
 last leader's term, if anything is ever due.
+
+The commit index is saved with it, for :mod:`raftnode.node.commit_guard`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import chain
 
 from raftnode.cluster_clock import ClusterClock
@@ -16,6 +18,7 @@ from raftnode.sessions import entries
 from raftnode.sessions.replica import Replica
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.storage import Storage
+from statemachine.interface.events import EntryId
 from statemachine.raft import Raft
 from statemachine.state.log import Log
 
@@ -41,10 +44,12 @@ def latest_time_us(recovered: Recovered, log: Log, replica: Replica, unloaded: I
     return max(saved_time_us(recovered, log.last_term), last_stamp_us, replica.clock_us)
 
 
-async def keep_clock(clock: ClusterClock, raft: Raft, storage: Storage, runtime: Runtime) -> None:
+async def keep_clock(
+    clock: ClusterClock, raft: Raft, commit: Callable[[], EntryId | None], storage: Storage, runtime: Runtime
+) -> None:
     """Save the clock regularly, whenever the last term of the log is on disk. Raises DiskFailed."""
     while True:
         await runtime.sleep(SAVE_US)
         term = raft.log.last_term
         if raft.log.term_at(raft.persisted_index) == term:
-            storage.save_clock(clock.now_us(), term)
+            storage.save_clock(clock.now_us(), term, commit())

@@ -38,6 +38,7 @@ from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox, LinkChange
 from raftnode.network.proposals import OPENS_SESSION, ProposalMessage, ProposalQuery, Proposals, ProposalStatus
 from raftnode.node.catching_up import CatchingUp
+from raftnode.node.commit_guard import CommitGuard
 from raftnode.node.entry_gate import EntryGate
 from raftnode.node.options import NodeOptions
 from raftnode.node.peer_status import PeerStatus
@@ -170,6 +171,7 @@ class Node:
         """Whether the transport still has the list of members that it began with, which may lag behind the log."""
         if self._are_peers_outdated:
             self.raft.choose_peers()
+        self.commit_guard: Final = CommitGuard(self.raft, recovered.commit)
         self.scrubber: Final = Scrubber(storage, options.scrub_period_us, log, runtime)
         self._entry_reader = EntryReader(self.raft, storage, self._step, self.scrubber.suspect, runtime)
         clock_us = latest_time_us(recovered, self.raft.log, self.replica, self._entry_reader.backwards())
@@ -402,7 +404,7 @@ class Node:
             self.scrubber.scrub_regularly,
             self.scrubber.check_suspects,
             self._repairer.run,
-            partial(keep_clock, self.clock, self.raft, self._storage, self._runtime),
+            partial(keep_clock, self.clock, self.raft, self.commit_guard.commit_to_save, self._storage, self._runtime),
             partial(keep_log_end, self._storage, self._runtime),
             partial(self.catching_up.watch, self._runtime),
         )
@@ -541,6 +543,8 @@ class Node:
             self._attachments.receive(sender, message)
 
     def _receive_entries(self, sender: int, message: AppendEntries, reading_us: int, now_us: int) -> None:
+        if not self.commit_guard.admits(message):
+            return
         last_term = self.raft.log.last_term
         self.raft.step(Receive(sender, message), now_us)
         self.clock.hear_leader(self.raft, message, reading_us, last_term, self.replica.clock_us)

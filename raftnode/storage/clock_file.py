@@ -2,6 +2,9 @@
 
 It is written every second or so without a flush. So it is only a hint: after a power cut it may be older than the log,
 or missing. The term of the log's last entry is saved with it, to tell whether the reading fits the log.
+
+A second hint may follow: the term and the index of a committed entry. It has a checksum of its own, and releases that
+don't know it leave it alone. However old it gets, it stays true.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from zlib import crc32
 from raftnode.storage.bad_blocks import read_if_possible
 from raftnode.storage.errors import DiskFailed, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
+from statemachine.interface.events import NO_ENTRY, EntryId
 
 CLOCK_NAME = "clock"
 NO_READING = (0, None)
@@ -30,15 +34,31 @@ def read_clock(filesystem: FileSystem, directory: Path) -> tuple[int, int | None
     """
     with opened(filesystem, directory / CLOCK_NAME) as handle:
         data = read_if_possible(filesystem, handle, _READING.size, 0) or b""
-    if len(data) == _READING.size:
-        clock_us, term, check = _READING.unpack(data)
-        if check == crc32(_CHECKED.pack(clock_us, term)):
-            return clock_us, term
-    elif len(data) == _EARLIER_READING.size:
+    if reading := _decode(data):
+        return reading
+    if len(data) == _EARLIER_READING.size:
         clock_us, check = _EARLIER_READING.unpack(data)
         if check == crc32(_EARLIER_CHECKED.pack(clock_us)):
             return clock_us, None
     return NO_READING
+
+
+def read_commit(filesystem: FileSystem, directory: Path) -> EntryId:
+    """Return the committed entry that the file names, or NO_ENTRY. Raises OSError."""
+    with opened(filesystem, directory / CLOCK_NAME) as handle:
+        data = read_if_possible(filesystem, handle, _READING.size, _READING.size) or b""
+    return _decode(data) or NO_ENTRY
+
+
+def _encode(first: int, second: int) -> bytes:
+    return _READING.pack(first, second, crc32(_CHECKED.pack(first, second)))
+
+
+def _decode(data: bytes) -> tuple[int, int] | None:
+    if len(data) != _READING.size:
+        return None
+    first, second, check = _READING.unpack(data)
+    return (first, second) if check == crc32(_CHECKED.pack(first, second)) else None
 
 
 class ClockFile:
@@ -50,10 +70,12 @@ class ClockFile:
         self._health = health
         self._handle: int | None = None
 
-    def save(self, clock_us: int, term: int) -> None:
+    def save(self, clock_us: int, term: int, commit: EntryId | None) -> None:
         """Write a reading without flushing it. Ignore a full disk. Raises DiskFailed."""
         self._health.require()
-        data = _READING.pack(clock_us, term, crc32(_CHECKED.pack(clock_us, term)))
+        data = _encode(clock_us, term)
+        if commit is not None:
+            data += _encode(*commit)
         try:
             if self._handle is None:
                 self._handle = self._open()

@@ -12,7 +12,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage import repair, reserve
-from raftnode.storage.clock_file import CLOCK_NAME, NO_READING, read_clock
+from raftnode.storage.clock_file import CLOCK_NAME, NO_READING, read_clock, read_commit
 from raftnode.storage.errors import DiskFailed, DiskHealth, StorageError
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.findings import Repair, examine
@@ -21,7 +21,7 @@ from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit, Torn
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
-from statemachine.interface.events import EntryId, HardState, Stretch
+from statemachine.interface.events import NO_ENTRY, EntryId, HardState, Stretch
 
 
 @attrs.frozen(slots=True)
@@ -50,6 +50,8 @@ class Recovered:
     """The repair that was needed to open the directory."""
     lost_entry: EntryId | None = None
     """Where the log ended before it was damaged, now or earlier. None if the server has caught up since."""
+    commit: EntryId = NO_ENTRY
+    """The last committed entry given to save_clock, an earlier one, or NO_ENTRY. The log may lack it."""
 
     @property
     def last_index(self) -> int:
@@ -76,6 +78,7 @@ def recover(
     """
     names = filesystem.list_directory(directory)
     clock = read_clock(filesystem, directory) if CLOCK_NAME in names else NO_READING
+    commit = NO_ENTRY if clock == NO_READING else read_commit(filesystem, directory)
     findings = examine(filesystem, directory, identity, distrusted, limit)
     repaired = findings.repair
     if repaired is not None and findings.lost_entry is not None and not accepts_loss(repaired):
@@ -117,6 +120,7 @@ def recover(
         skipped_damage=tuple(map(str, findings.skipped_damage)),
         repaired=repaired,
         lost_entry=findings.lost_entry,
+        commit=commit,
     )
     return log, snapshots, recovered
 

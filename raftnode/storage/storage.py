@@ -51,7 +51,7 @@ from raftnode.storage.reserve import Reserve
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.shortage import Shortage
 from raftnode.storage.snapshots import SnapshotStore
-from statemachine.interface.events import HardState, Stretch
+from statemachine.interface.events import EntryId, HardState, Stretch
 
 
 @attrs.define(eq=False)
@@ -343,12 +343,12 @@ class Storage:
         """Check the record of the log's end, and repair it. Any thread may call this. Raises DiskFailed."""
         return self._log_end.scrub()
 
-    def save_clock(self, clock_us: int, term: int) -> None:
-        """Save the cluster clock, and the term of the log's last entry, as a hint for the next start.
+    def save_clock(self, clock_us: int, term: int, commit: EntryId | None = None) -> None:
+        """Save the cluster clock, the term of the log's last entry and a committed entry, as hints for the next start.
 
         This doesn't flush, and ignores a full disk. Raises DiskFailed.
         """
-        self._clock.save(clock_us, term)
+        self._clock.save(clock_us, term, commit)
 
     def close(self) -> None:
         """Free unused disk space, and unlock the directory. Raises DiskFailed after unlocking it."""

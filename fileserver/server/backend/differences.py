@@ -3,13 +3,16 @@
 The checksum of the log is the same in every release, so a server is outvoted if a majority shares another one. The hash
 of the state also covers bookkeeping, and may change with the code. It is only compared between equal builds, and never
 outvotes anybody.
+
+A server that refuses a leader's entries (:mod:`raftnode.node.commit_guard`) gets no further, so it has no index in
+common with the others. It is outvoted once they have committed those entries without it.
 """
 
 from __future__ import annotations
 
 import struct
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from typing import Final, NamedTuple
 
 import attrs
@@ -18,6 +21,8 @@ from statemachine.interface.configuration import Configuration
 
 REPORT_KIND: Final = 50
 """The kind of the `ApplicationMessage` whose first string is a `DigestReport`."""
+REFUSAL_KIND: Final = 51
+"""The kind of the empty message that tells a leader that its log contradicts the sender's committed entries."""
 WITNESSES_MIN: Final = 2
 """One server's word never outvotes another, even if it is the only voter."""
 _HEAD: Final = struct.Struct("<Q8s")
@@ -78,6 +83,10 @@ class Differences:
         elif own.build == theirs.build and own.points[latest].state != theirs.points[latest].state:
             self._parts[sender] = "state"
 
+    def note_conflict(self, server_id: int) -> None:
+        """Note that a server has another log, until a comparison says otherwise."""
+        self._parts[server_id] = "log"
+
     def status(self, members: Collection[int]) -> list[Mapping[str, object]]:
         """Return the members that differ from this server, ready for JSON."""
         return [{"id": each, "part": part} for each, part in sorted(self._parts.items()) if each in members]
@@ -88,4 +97,9 @@ class Differences:
         for server_id in self._other_logs.keys() & configuration.electors:
             for claim in self._other_logs[server_id]:
                 witnesses[claim].add(server_id)
-        return any(len(each) >= WITNESSES_MIN and configuration.is_quorum(each) for each in witnesses.values())
+        return any(can_outvote(each, configuration) for each in witnesses.values())
+
+
+def can_outvote(witnesses: Set[int], configuration: Configuration) -> bool:
+    """Return whether the word of these voters is enough to stop another server."""
+    return len(witnesses) >= WITNESSES_MIN and configuration.is_quorum(witnesses)

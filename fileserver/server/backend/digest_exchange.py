@@ -2,7 +2,7 @@
 
 Digests can only be compared at equal log indexes. Idle servers are all at the same one. Busy servers rarely are, so
 each also reports its last few milestones (:attr:`raftnode.sessions.replica.Replica.on_milestone`). Nothing is written
-to the log or the disk.
+to the log.
 """
 
 from __future__ import annotations
@@ -13,7 +13,14 @@ from typing import Final
 
 from fileserver.build import build_id
 from fileserver.model.versions import DIGESTS_EXCHANGED_SINCE
-from fileserver.server.backend.differences import REPORT_KIND, Differences, DigestReport, Digests
+from fileserver.server.backend.differences import (
+    REFUSAL_KIND,
+    REPORT_KIND,
+    Differences,
+    DigestReport,
+    Digests,
+    can_outvote,
+)
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.node.node import Node
@@ -38,6 +45,8 @@ class DigestExchange:
         self._differences = Differences()
         node.replica.on_milestone = self._record_milestone
         node.receivers[REPORT_KIND] = self._receive
+        node.receivers[REFUSAL_KIND] = lambda sender, _message: self._differences.note_conflict(sender)
+        node.commit_guard.is_saving = lambda: node.replica.version.number >= DIGESTS_EXCHANGED_SINCE
 
     def status(self) -> list[Mapping[str, object]]:
         """Return the members that differed from this server when the two last had an index in common."""
@@ -48,9 +57,23 @@ class DigestExchange:
         while True:
             await self._runtime.sleep(REPORT_US)
             self._send_report()
-            if self._differences.is_outvoted(self._node.raft.configuration):
+            self._report_conflict()
+            if self._is_outvoted():
                 await self._runtime.sleep(LAST_REPORT_US)
                 return
+
+    def _is_outvoted(self) -> bool:
+        raft = self._node.raft
+        conflict = self._node.commit_guard.conflict
+        if conflict is not None and conflict.is_settled:
+            return can_outvote(raft.configuration.electors - {raft.server_id}, raft.configuration)
+        return self._differences.is_outvoted(raft.configuration)
+
+    def _report_conflict(self) -> None:
+        conflict = self._node.commit_guard.conflict
+        if conflict is not None and conflict.is_settled:
+            self._differences.note_conflict(conflict.leader_id)
+            self._send(conflict.leader_id, ApplicationMessage(REFUSAL_KIND, ()))
 
     def _send_report(self) -> None:
         report = self._report()
@@ -59,8 +82,11 @@ class DigestExchange:
         message = ApplicationMessage(REPORT_KIND, (report.encode(),))
         raft = self._node.raft
         for server_id in sorted(raft.configuration.members - {raft.server_id}):
-            if (self._node.supported_version(server_id) or 0) >= DIGESTS_EXCHANGED_SINCE:
-                self._node.send(server_id, message)
+            self._send(server_id, message)
+
+    def _send(self, server_id: int, message: ApplicationMessage) -> None:
+        if (self._node.supported_version(server_id) or 0) >= DIGESTS_EXCHANGED_SINCE:
+            self._node.send(server_id, message)
 
     def _receive(self, sender: int, message: ApplicationMessage) -> None:
         if message.strings and (theirs := DigestReport.decode(message.strings[0])):

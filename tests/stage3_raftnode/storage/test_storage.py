@@ -16,7 +16,7 @@ from raftnode.storage.errors import DirectoryInUse, WrongDirectory
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.storage import Storage
-from statemachine.interface.events import HardState, Stretch
+from statemachine.interface.events import NO_ENTRY, HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,
     IDENTITY,
@@ -459,6 +459,20 @@ def test_the_clock_is_a_hint(place: Place) -> None:
         filesystem.close(handle)
         recovered = recover(*place)
         assert (recovered.clock_us, recovered.clock_term) == (0, None)
+
+
+def test_a_committed_entry_is_saved_with_the_clock(place: Place) -> None:
+    filesystem, directory = place
+    with opened(*place) as (storage, recovered):
+        assert recovered.commit == NO_ENTRY
+        storage.save_clock(5, 7, (6, 99))
+        storage.save_clock(6, 7)
+    assert recover(*place).commit == (6, 99)
+    handle = filesystem.lock(directory / "clock")
+    filesystem.write(handle, [b"\1"], 30, flush=False)
+    filesystem.close(handle)
+    recovered = recover(*place)
+    assert (recovered.clock_us, recovered.commit) == (6, NO_ENTRY)
 
 
 def test_a_closed_storage_saves_nothing(place: Place) -> None:

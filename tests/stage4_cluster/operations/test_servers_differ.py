@@ -1,5 +1,6 @@
 """After a rolled-back disk, one server has a write that the others lack. The manual's procedure saves it."""
 
+import re
 import shlex
 import shutil
 from pathlib import Path
@@ -9,6 +10,8 @@ import pytest
 import trio
 
 from fileserver.client import Client
+from raftnode.storage.clock_file import CLOCK_NAME, read_commit
+from raftnode.storage.filesystem import OsFileSystem
 from tests.support.clusters import (
     ROOT,
     MakeCluster,
@@ -32,8 +35,8 @@ async def write_with(cluster: ProcessCluster, servers: tuple[int, int], *names: 
     return (await cluster.same_everywhere())["term"]
 
 
-async def roll_back_server_2(cluster: ProcessCluster, images: Path) -> None:
-    """Leave server 1 stopped with the file ``lost``. Servers 2 and 3 run, and have other entries of the same term."""
+async def roll_back_server_2(cluster: ProcessCluster, images: Path, *, is_term_later: bool) -> None:
+    """Leave server 1 stopped with the file ``lost``. Servers 2 and 3 run, and have other entries in its place."""
     await cluster.start()
     await cluster.same_everywhere()
     await cluster.stop(1, 2, 3)
@@ -45,6 +48,23 @@ async def roll_back_server_2(cluster: ProcessCluster, images: Path) -> None:
             shutil.rmtree(cluster.place(server_id))
             shutil.copytree(images / str(server_id), cluster.place(server_id))
 
+    if is_term_later:
+        await write_with(cluster, (1, 2), "lost")
+        committed = (await cluster.same_everywhere())["commit_index"]
+
+        async def is_commit_saved() -> bool:
+            if not (cluster.place(1) / CLOCK_NAME).exists():
+                return False
+            _, index = read_commit(OsFileSystem(), cluster.place(1))
+            return index >= committed
+
+        await eventually("server 1 saves its commit index", is_commit_saved)
+        cluster.kill(1, 2)
+        roll_back(2)
+        await write_with(cluster, (2, 3))
+        await cluster.stop(2, 3)
+        await write_with(cluster, (2, 3), "a")
+        return
     while True:
         first_term = await write_with(cluster, (1, 2), "lost")
         cluster.kill(1, 2)
@@ -75,11 +95,14 @@ def saving_script(cluster: ProcessCluster, scratch: Path) -> str:
 
 
 @pytest.mark.linux("network namespaces")
-async def test_an_outvoted_server_stops_and_its_write_is_saved(make_cluster: MakeCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_term_later", [False, True])
+async def test_an_outvoted_server_stops_and_its_write_is_saved(
+    make_cluster: MakeCluster, tmp_path: Path, is_term_later: bool
+) -> None:
     if not shutil.which("ip") or (await trio.run_process([*ISOLATED, "true"], check=False)).returncode:
         pytest.skip("network namespaces aren't available")
     cluster = make_cluster(3)
-    await roll_back_server_2(cluster, tmp_path / "images")
+    await roll_back_server_2(cluster, tmp_path / "images", is_term_later=is_term_later)
     address = f"127.0.0.1:{cluster.port(2)}"
 
     cluster.launch(1)
@@ -87,7 +110,7 @@ async def test_an_outvoted_server_stops_and_its_write_is_saved(make_cluster: Mak
     assert "may have acknowledged writes that the others lack" in cluster.log(1)
     health = run_program("fs", "--servers", address, "health")
     assert health.returncode == 4
-    assert "servers 1 and 2 have different logs" in health.stdout
+    assert re.search("servers 1 and [23] have different logs", health.stdout)
     ready = await trio.to_thread.run_sync(urlopen, f"http://127.0.0.1:{cluster.port(2) + 100}/readyz")
     with ready:
         assert ready.status == 200

@@ -987,6 +987,8 @@ class SimulatedServer:
 
     def _turn(self) -> None:
         self.backend.turn()
+        if conflict := self.node.commit_guard.conflict:
+            raise Violation(f"leader {conflict.leader_id} lacks the committed entry {conflict.index}")
         self._flush()
         self.service.turn()
         self._flush()
