@@ -36,7 +36,7 @@ from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, Un
 from fileserver.model.commands import DECLARATIONS, MemoryNeed, Proposal, memory_need
 from fileserver.model.errors import DENIED, NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
-from fileserver.model.queries import GetStatus, ListFiles, Locate, PreviewUndo
+from fileserver.model.queries import GetStatus, ListFiles, Locate, PreviewUndo, Watch
 from fileserver.model.s3.puts import small_put_in
 from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError
@@ -122,7 +122,7 @@ class Connection:
     def needs_check(self, call: Call) -> bool:
         """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
         now = self.now()
-        is_transfer = call.is_long or (call.keeps_connection and type(call.request) is not Locate)
+        is_transfer = call.is_long or (call.keeps_connection and type(call.request) not in (Locate, Watch))
         was_idle = now >= self._last_reply_at + RECENT_SECONDS
         is_status_old = now >= self._checked_at + STATUS_SECONDS
         return is_transfer or was_idle or is_status_old

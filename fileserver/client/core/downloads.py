@@ -26,7 +26,7 @@ from fileserver.model.answers import (
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.reply_parser import End, Item, Streamed
-from fileserver.protocol.requests import Request
+from fileserver.protocol.requests import Request, Unwatch
 
 T = TypeVar("T")
 Release: TypeAlias = Callable[[Connection, AttemptError | None], None]
@@ -134,6 +134,15 @@ class Download(Loan):
             await self._stream.send(encode(request), self._silence_seconds)
         except AttemptError as failure:
             raise self._fail(failure) from failure
+
+    async def unwatch(self) -> list[Item]:
+        """End a watch and close the download, which keeps its connection. Return what was still on its way."""
+        await self.send(Unwatch())
+        items: list[Item] = []
+        while not isinstance(item := await self.receive(), Done):
+            items.append(item)
+        self.close()
+        return items
 
     def _take(self, item: Item) -> Item:
         try:

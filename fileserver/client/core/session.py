@@ -211,7 +211,7 @@ class Session:
 
         Servers are tried until one begins to reply. After that, the caller has to ask again for the rest.
         """
-        begin = partial(Download.begin, query=query, silence_seconds=self.timeout_seconds, release=self._take_back)
+        begin = partial(Download.begin, query=query, silence_seconds=self.timeout_seconds, release=self.take_back)
         return await self.open(Call(query), begin)
 
     async def upload(
@@ -242,7 +242,7 @@ class Session:
             if connection.status.role != "leader" and self._retry is True:
                 await _look_first(connection, commands[-1], self.timeout_seconds / 2)
             connection.is_reusable = False
-            upload = kind(connection, call, size_bytes, self.timeout_seconds, self._take_back)
+            upload = kind(connection, call, size_bytes, self.timeout_seconds, self.take_back)
             await upload.begin()
             return upload
 
@@ -365,7 +365,7 @@ class Session:
             self.servers.avoid(connection)
         connection.close()
 
-    def _take_back(self, connection: Connection, failure: AttemptError | None) -> None:
+    def take_back(self, connection: Connection, failure: AttemptError | None) -> None:
         """Keep a connection after a transfer, or close it and prefer other servers if the transfer has failed."""
         if failure is not None:
             self.servers.avoid(connection)

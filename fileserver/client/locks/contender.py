@@ -177,6 +177,7 @@ class Contender:
             try:
                 if self._now() >= self._until:
                     await self._is_held()  # Find out the holder, for the error message.
+                    await self._lookout.end()
                     break
                 if lock_file := await self._advance():
                     return lock_file
@@ -198,13 +199,14 @@ class Contender:
         self._woken = self._session.driver.event()
         # The flag is renewed before this test, so that a waiter who leaves right after the test still ends the pause.
         if self._first_in_line(self._waiters[self].line) is not self:
-            self._lookout.close()
+            await self._lookout.end()
             await self._pause(self._seconds_to_wait())
         elif entry := await self._place.predecessor():
             await self._await_change(entry)
         elif await self._is_held():
             await self._await_change(self.terms.name)
         else:
+            await self._lookout.end()  # Afterwards, this would use up some of the lease.
             return await self._take()
         return None
 

@@ -22,8 +22,8 @@ class Lookout:
 
     async def begin(self, name: bytes, timeout_seconds: float) -> None:
         """Watch this file from now on."""
-        self.close()
-        watcher = self._watcher = Watcher(self._session, name, None, with_content=False)
+        await self.end()
+        watcher = self._watcher = Watcher(self._session, name, None, with_content=False, borrows_connection=True)
         try:
             await watcher.start(timeout_seconds)
             self.name = name
@@ -43,10 +43,17 @@ class Lookout:
             return True
         return change is not None and (change.name == self.name or change.what == "reset")
 
+    async def end(self) -> None:
+        """Stop watching, and keep the connection. A new one would cost a handshake and a sign-in."""
+        if watcher := self._detach():
+            await watcher.end()
+
     def close(self) -> None:
-        """Stop watching. This ends a `wait`."""
-        watcher = self._watcher
-        self._watcher = None
-        self.name = b""
-        if watcher is not None:
+        """Stop watching at once. This ends a `wait`."""
+        if watcher := self._detach():
             watcher.close()
+
+    def _detach(self) -> Watcher | None:
+        watcher, self._watcher = self._watcher, None
+        self.name = b""
+        return watcher

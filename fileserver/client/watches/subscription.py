@@ -8,9 +8,11 @@ Each request has a callback for its reply, so all state is in the object and wai
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from enum import IntEnum
+from functools import partial
 from typing import Final
 
 from fileserver.client.core.connection import STATUS_SECONDS, Connection
@@ -20,10 +22,10 @@ from fileserver.client.core.messages import encode, expect, status_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import ProtocolError
 from fileserver.client.watches.feed import Feed
-from fileserver.model.answers import EventPage, Watching, WatchProgress
+from fileserver.model.answers import Done, EventPage, Watching, WatchProgress
 from fileserver.model.queries import GetProgress, GetStatus, Watch
 from fileserver.protocol.reply_parser import Item
-from fileserver.protocol.requests import Request
+from fileserver.protocol.requests import Request, Unwatch
 
 
 class Stage(IntEnum):
@@ -101,6 +103,13 @@ class Subscription:
         if self.connection.is_ours:
             self.connection.stream.channel.shut_down()
         self.connection.close()
+
+    async def end(self, until: float) -> None:
+        """End the watch. The connection is reusable if the server confirms that in time. Raises like `receive`."""
+        self._dialogue.request(Unwatch(), partial(expect, Done))
+        while self._dialogue.expected and self._session.driver.now() < until:
+            await self.receive(until, math.inf)
+        self.connection.is_reusable = not self._dialogue.expected
 
     def check_soon(self) -> None:
         """Check the server as soon as no reply is outstanding."""

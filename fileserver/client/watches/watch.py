@@ -21,7 +21,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, LateReplyError, TrustWarning
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import DeniedError, GoneError, NotAppliedError
+from fileserver.client.errors import ClientError, DeniedError, GoneError, NotAppliedError
 from fileserver.client.results import Change
 from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.watches.feed import Feed
@@ -51,10 +51,12 @@ class Watcher:
         *,
         confirm_seconds: float = math.inf,
         with_content: bool = True,
+        borrows_connection: bool = False,
     ) -> None:
         """``confirm_seconds`` says how often to renew the feed's ``confirmed_at``, if that is needed.
 
-        Unless ``with_content``, changes may lack their content, and no files follow a ``reset``.
+        Unless ``with_content``, changes may lack their content, and no files follow a ``reset``. With
+        ``borrows_connection``, the watch takes an idle connection of the session, which `end` returns.
         """
         self._subscription: Subscription | None = None
         self._is_closed = False
@@ -65,6 +67,7 @@ class Watcher:
         self._is_path: Final = isinstance(prefix, PathLike)
         self._confirm_seconds: Final = confirm_seconds
         self._with_content: Final = with_content
+        self._borrows_connection: Final = borrows_connection
         self._trust_warning: Final = TrustWarning()
         self._patience_seconds = _PATIENCE_SECONDS
         self.replacements = session.servers.replacements
@@ -101,6 +104,19 @@ class Watcher:
         """End the watch. If a thread or task waits for the next change, it gets none."""
         self._is_closed = True
         self._disconnect()
+
+    async def end(self) -> None:
+        """Like `close`, but leave a working connection to the session. Nobody may be waiting for a change."""
+        self._is_closed = True
+        subscription, self._subscription = self._subscription, None  # From here on, `close` can't reach it.
+        if subscription is None:
+            return
+        try:
+            if subscription.connection.is_ours:
+                with suppress(AttemptError, ClientError):
+                    await subscription.end(self._now() + _PATIENCE_SECONDS)
+        finally:
+            self._session.take_back(subscription.connection, None)
 
     def reload(self) -> None:
         """Continue with a ``reset`` and the files as they are then."""
@@ -181,7 +197,7 @@ class Watcher:
         at the end.
         """
         call = Call(queries.Watch())
-        call.takes_idle = False
+        call.takes_idle = self._borrows_connection
         try:
             await self._session.open(call, self._begin, timeout_seconds)
         except BaseException:

@@ -279,10 +279,16 @@ class LockAttempt:
         with suppress(ClientError), self._upstream.auxiliary() as upstream:
             watch = await upstream.download(Watch(None, self._name, with_content=False))
             self._waiter.wake()  # The obstacle may have disappeared before the watch began.
-            while True:
-                page = expect(EventPage, await watch.receive(math.inf))
-                if any(event.name == self._obstacle for event in page.events):
-                    self._waiter.wake()
+            try:
+                while True:
+                    page = expect(EventPage, await watch.receive(math.inf))
+                    if any(event.name == self._obstacle for event in page.events):
+                        self._waiter.wake()
+            except asyncio.CancelledError:
+                with suppress(ClientError, TimeoutError):  # This keeps the connection for the next waiter.
+                    async with asyncio.timeout(REPLY_SECONDS):
+                        await watch.unwatch()
+                raise
         while True:
             self._waiter.wake()
             await asyncio.sleep(_POLL_SECONDS)

@@ -22,10 +22,9 @@ from fileserver.gateway.rest.routes.lists import Item, change_of
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.event_streams import CONTENT_TYPE
-from fileserver.model.answers import Done, EventContent, EventPage, Watching, WatchProgress
+from fileserver.model.answers import EventContent, EventPage, Watching, WatchProgress
 from fileserver.model.files import File, remaining_seconds
 from fileserver.model.queries import GetProgress, ReadEntry, Watch
-from fileserver.protocol.requests import Unwatch
 
 KEEP_ALIVE_SECONDS: Final = 15.0
 """How often to send something, so that proxies keep the connection, and clients notice if the server has gone."""
@@ -130,26 +129,15 @@ async def _collect(watch: Download) -> list[Item]:
         async with asyncio.timeout(_COLLECT_SECONDS):
             while True:
                 changes += _changes(await watch.receive())
-    return changes + await _unwatch(watch)
-
-
-async def _unwatch(watch: Download) -> list[Item]:
-    """End a watch, and return the changes that were still on their way."""
-    changes = []
-    await watch.send(Unwatch())
-    while True:
-        received = await watch.receive()
-        if isinstance(received, Done):
-            break
-        changes += _changes(received)
-    watch.close()
+    for item in await watch.unwatch():
+        changes += _changes(item)
     return changes
 
 
 async def _newest_version(upstream: Upstream, prefix: bytes = b"") -> int:
     watch = await upstream.download(Watch(None, prefix, with_content=False))
     version = expect(Watching, watch.item).after
-    await _unwatch(watch)
+    await watch.unwatch()
     return version
 
 
