@@ -81,10 +81,11 @@ class Details:
 
 @value
 class FoundVersion:
-    """A version or a tombstone, whose content the client doesn't want."""
+    """A version or a tombstone, with the part of its content that was asked for."""
 
     version: Version
     clock_us: int
+    content: Content = b""
 
 
 @value

@@ -90,6 +90,9 @@ class FindVersion:
     name: Name
     id: int
     """Or `NULL_ID` or `LATEST_ID`."""
+    start: int = 0
+    length: int = 0
+    """With `start`, the range of the content to include. Only a server's own gateway asks for one."""
 
 
 @value

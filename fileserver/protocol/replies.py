@@ -162,6 +162,18 @@ def _encode_excerpt(answer: Excerpt) -> bytes | Sequence[Piece]:
     return _with_content(line, content)
 
 
+def _encode_found_version(answer: answers.FoundVersion) -> bytes | Sequence[Piece]:
+    description = encode_version(answer.version, answer.clock_us)
+    content = answer.content
+    size = size_of(content)
+    if size:
+        description += b"\n"
+    head = b"VERSION %d\r\n%b" % (len(description) + size, description)
+    if size <= JOINED_BYTES_MAX and type(content) is bytes:
+        return b"%b%b\r\n" % (head, content)
+    return _with_content(head, content)
+
+
 def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - one case for each answer
     """Return the reply to a query, in pieces if it may be long."""
     match answer:
@@ -171,8 +183,8 @@ def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
         case answers.Details(name, file, clock_us, fate):
             return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us, fate)]))
-        case answers.FoundVersion(version, clock_us):
-            return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
+        case answers.FoundVersion():
+            return _encode_found_version(answer)
         case answers.Locks(claims):
             return _sized(b"LOCKS", [b"%b %d %b\n" % (it.lease, it.is_wanted, encode_spans(it.spans)) for it in claims])
         case answers.Done():

@@ -369,6 +369,11 @@ def _contents(
     return Contents(as_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0, ())), 0)
 
 
+def _found_version(_size: bytes, body: bytes) -> answers.FoundVersion:
+    description, _, content = body.partition(b"\n")
+    return answers.FoundVersion(parse_version(description), 0, content)
+
+
 def _metadata(version: bytes, size: bytes, exptime: bytes) -> answers.Metadata:
     return answers.Metadata(File(int(version), int(exptime) * MICROSECONDS, int(size), b""), 0)
 
@@ -537,7 +542,7 @@ _FORMS: Final = {
     b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ =<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
     b"INFO": _Form(b"INFO <size>", lambda _size, line: parse_entry(line)),
-    b"VERSION": _Form(b"VERSION <size>", lambda _size, line: answers.FoundVersion(parse_version(line), 0)),
+    b"VERSION": _Form(b"VERSION <size>", _found_version),
     b"INSTANT": _Form(b"INSTANT <n> @<n>", lambda *numbers: answers.FoundInstant(Instant(*map(int, numbers)))),
     b"REMOVALS": _Form(b"REMOVALS <n> <n>", lambda *numbers: answers.Removals(*map(int, numbers))),
     b"PARTLY": _Form(b"PARTLY <n> @<n> <size>", _partly_known),

@@ -48,8 +48,16 @@ class BucketRules:
         """Return whether an object may have a version id or an expiry."""
         return bool(self.lifecycle) or self.rule_for(name) is not None
 
+    def may_expire(self, key: str) -> bool:
+        """Return whether a lifecycle rule expires an object with this key, if it has the right size."""
+        return any(it.is_enabled and (it.days or it.date_us) and key.startswith(it.prefix) for it in self.lifecycle)
+
 
 NO_RULES: Final = BucketRules(RuleSet())
+
+
+def _key(sender: Requester, marker: Name) -> tuple[str, int, Name]:
+    return sender.user, sender.upstream.credential, marker  # A key that has been replaced is denied everything.
 
 
 class RuleCache:
@@ -60,6 +68,10 @@ class RuleCache:
         self._entries: Final[dict[tuple[str, int, Name], BucketRules]] = {}
         self._cached_generation = self._size = 0
 
+    def last_seen(self, sender: Requester, marker: Name) -> BucketRules:
+        """Return the cached rules of a bucket without a request. They may be outdated, or missing."""
+        return self._entries.get(_key(sender, marker), NO_RULES)
+
     async def get(self, sender: Requester, marker: Name) -> BucketRules:
         """Return the rules of a bucket as of the server's last reply, or later. Raises ClientError."""
         if not (generation := self.generation()):
@@ -68,7 +80,7 @@ class RuleCache:
             self._entries.clear()
             self._cached_generation = generation
             self._size = 0
-        key = sender.user, sender.upstream.credential, marker  # A key that has been replaced is denied everything.
+        key = _key(sender, marker)
         if (rules := self._entries.get(key)) is None:
             try:
                 rules = BucketRules(rule_set_in(await sender.upstream.call(ListRules(marker, with_protection=True))))

@@ -33,6 +33,7 @@ from fileserver.model.files import (
     with_flags,
 )
 from fileserver.model.formats.released.rule_lines import rule_lines
+from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
@@ -252,6 +253,15 @@ def test_every_reason_is_recognised(reason: Reason, detail: int | str) -> None:
         errors.NotApplied(reason, details),
     ]
     assert parse(map(encode_error, sent)) == sent
+
+
+@pytest.mark.parametrize("content", [b"", b"two\nlines", b"\n" * 300_000], ids=len)
+def test_a_version_comes_with_its_content(content: bytes) -> None:
+    version = Version(b"a", VersionKind.KEPT, File(3, 0, len(content), b"", modified_us=1_000_000), 3)
+    reply = encode_answer(answers.FoundVersion(version, 0, content))
+    (found,) = parse([reply] if isinstance(reply, bytes) else reply)
+    assert isinstance(found, answers.FoundVersion)
+    assert (found.version.file, found.version.id, found.content) == (version.file, 3, content)
 
 
 def test_errors_without_a_reason() -> None:

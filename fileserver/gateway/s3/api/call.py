@@ -121,6 +121,11 @@ class S3Call:
     _rule_cache: RuleCache
     are_disks_encrypted: Callable[[], bool]
     """Returns whether every member currently declares its disk encrypted."""
+    _first_generation: int = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Note the generation of the rules before this request changes anything."""
+        self._first_generation = self._rule_cache.generation()
 
     def rules(self, location: Location) -> Awaitable[BucketRules]:
         """Return the rules of a bucket. They are up to date only if this request has had a reply from the server."""
@@ -129,6 +134,14 @@ class S3Call:
     def has_rules(self) -> bool:
         """Return whether the cluster has any rules. See `rules` for when to call this."""
         return self._rule_cache.generation() != 0
+
+    def expects_rules(self, location: Location) -> bool:
+        """Guess whether rules affect an object, from what earlier requests have found."""
+        return self.has_rules() and self._rule_cache.last_seen(self.sender, location.marker).affect(location.name)
+
+    def have_rules_changed(self) -> bool:
+        """Return whether any rules may have changed during this request. See `rules` for when to call this."""
+        return self._rule_cache.generation() != self._first_generation
 
     def settings(self) -> Awaitable[BucketSettings]:
         """Return the present settings of the target's bucket, whatever the sender may do. Show them only to admins."""

@@ -278,6 +278,7 @@ async def complete_upload(call: S3Call) -> Response:
     """Answer CompleteMultipartUpload. It can be repeated until the object is changed."""
     target = call.target
     choices = _parse_choices(await call.document("CompleteMultipartUpload", with_checksum=False))
+    is_new = True
     try:
         attributes, result = await _complete(call, choices)
     except S3Error as error:
@@ -290,12 +291,13 @@ async def complete_upload(call: S3Call) -> Response:
             raise
         attributes = file.attributes
         result = file.version
+        is_new = False
     return xml_response(
         "CompleteMultipartUploadResult",
         xml.fields(Location=call.target_url(), Bucket=target.bucket, Key=target.key),
         xml.field("ETag", f'"{_combined_etag(choices)}"'),
         metadata.checksum_fields(metadata.checksums_of(attributes)),
-        headers=await versions.written_headers(call, result),
+        headers=await versions.written_headers(call, result, is_new=is_new),
     )
 
 

@@ -157,11 +157,12 @@ async def _copy_result(call: S3Call, result: File, source_headers: dict[str, str
         current = await call.lookup(call.target.name)
         if current is not None and current.version == result.version:
             result = current
+    is_new = result.identity == result.version  # A revert can continue a file.
     return xml_response(
         "CopyObjectResult",
         xml.fields(LastModified=metadata.xml_date(result.modified_us), ETag=metadata.etag_of(result)),
         metadata.checksum_fields(metadata.checksums_of(result.attributes)),
-        headers=source_headers | await versions.written_headers(call, result.version),
+        headers=source_headers | await versions.written_headers(call, result.version, is_new=is_new),
     )
 
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 from urllib.parse import quote
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
@@ -21,6 +23,7 @@ from fileserver.model.keeping.lifecycle import first_abort, first_expiry
 from fileserver.model.queries import FindVersion, ListFiles
 from fileserver.model.s3.version_ids import NULL, format_id, id_of
 
+T = TypeVar("T")
 ID_HEADER: Final = "x-amz-version-id"
 MARKER_HEADER: Final = "x-amz-delete-marker"
 _YEAR_10000_US: Final = 253_402_300_800 * MICROSECONDS
@@ -47,18 +50,27 @@ def requested_id(call: S3Call) -> int | None:
 # Finding versions
 
 
-async def find_version(call: S3Call, name: Name, wanted: int) -> Version | None:
-    """Return what `FindVersion` finds. Unlike a read, it never finds a version that only the history has."""
+async def _find(call: S3Call, query: FindVersion) -> FoundVersion | None:
     try:
-        return expect(FoundVersion, await call.sender.upstream.call(FindVersion(name, wanted))).version
+        return expect(FoundVersion, await call.sender.upstream.call(query))
     except NoSuchFileError:
         return None
+
+
+async def find_version(call: S3Call, name: Name, wanted: int) -> Version | None:
+    """Return what `FindVersion` finds. Unlike a read, it never finds a version that only the history has."""
+    found = await _find(call, FindVersion(name, wanted))
+    return None if found is None else found.version
 
 
 async def find_by_id(call: S3Call, name: Name, wanted: int) -> Version | None:
     """Return the version or marker with an id that a client has sent."""
     version = await find_version(call, name, wanted)
-    return version if version is not None and wanted in (NULL_ID, version.id) else None
+    return version if version is not None and _has_id(version, wanted) else None
+
+
+def _has_id(version: Version, wanted: int) -> bool:
+    return wanted in (NULL_ID, version.id)
 
 
 async def require_bucket_or_versions(call: S3Call, location: Location) -> None:
@@ -72,19 +84,25 @@ async def require_bucket_or_versions(call: S3Call, location: Location) -> None:
 
 async def require_version(call: S3Call, location: Location, wanted: int) -> Version:
     """Return the version with an id. Raises S3Error if it is missing or a marker."""
-    version = await find_by_id(call, location.name, wanted)
-    if version is None:
+    return (await read_version(call, location, wanted)).version
+
+
+async def read_version(call: S3Call, location: Location, wanted: int, start: int = 0, length: int = 0) -> FoundVersion:
+    """Like `require_version`, with a range of the content."""
+    found = await _find(call, FindVersion(location.name, wanted, start, length))
+    if found is None or not _has_id(found.version, wanted):
         await require_bucket_or_versions(call, location)
         if wanted == NULL_ID and (await call.rules(location)).rule_for(location.name) is None:
             raise location.no_such_key()
         why = "The specified version does not exist."
         raise S3Error("NoSuchVersion", why, Key=location.key, VersionId=format_id(wanted))
+    version = found.version
     if version.is_deletion:
         date = http_date(version.file.modified_us // MICROSECONDS)
         headers = marker_headers(id_of(version)) | {"Last-Modified": date, "Allow": "DELETE"}
         why = "This version is a delete marker, which can only be deleted."
         raise S3Error("MethodNotAllowed", why, headers, Method=call.request.method, ResourceType="DeleteMarker")
-    return version
+    return found
 
 
 async def latest_marker(call: S3Call, location: Location) -> Version | None:
@@ -110,18 +128,39 @@ async def missing_object(call: S3Call, location: Location) -> S3Error:
     return location.no_such_key(None if marker is None else marker_headers(id_of(marker)))
 
 
+async def read_current(
+    call: S3Call, location: Location, read_file: Callable[[], Awaitable[T]], start: int = 0, length: int = 0
+) -> FoundVersion | T:
+    """Return the current version with a range of its content if rules affect it, or else what ``read_file`` returns.
+
+    Only a reply proves that the cached rules are up to date. So they just choose the first request, which is nearly
+    always the only one.
+    """
+    if not call.expects_rules(location):
+        file = await read_file()
+        if not call.has_rules() or not (await call.rules(location)).affect(location.name):
+            return file
+    try:
+        return await _read_latest(call, location, start, length)
+    except DeniedError:  # The versions of public objects are private.
+        return await read_file()
+
+
 async def require_object(call: S3Call, location: Location, wanted: int | None) -> tuple[File, Version | None]:
     """Return the version with an id, or else the current one. The `Version` is None without rules. Raises S3Error."""
-    if wanted is None:
-        if (file := await call.lookup(location.name)) is None:
-            raise await missing_object(call, location)
-        if (await call.rules(location)).affect(location.name):
-            with suppress(DeniedError):  # The versions of public objects are private.
-                version = await _require_latest(call, location)
-                return version.file, version
-        return file, None
-    version = await require_version(call, location, wanted)
-    return version.dated_file, version
+    if wanted is not None:
+        version = await require_version(call, location, wanted)
+        return version.dated_file, version
+    found = await read_current(call, location, partial(_require_file, call, location))
+    if isinstance(found, FoundVersion):
+        return found.version.file, found.version
+    return found, None
+
+
+async def _require_file(call: S3Call, location: Location) -> File:
+    if (file := await call.lookup(location.name)) is None:
+        raise await missing_object(call, location)
+    return file
 
 
 def file_for(call: S3Call, version: Version) -> File:
@@ -132,15 +171,18 @@ def file_for(call: S3Call, version: Version) -> File:
 async def require_readable_version(call: S3Call) -> Version:
     """Return the version of the target that the request names, or else the current one. No policy allows this."""
     if (wanted := requested_id(call)) is None:
-        return await _require_latest(call, call.target)
+        return (await _read_latest(call, call.target)).version
     return await require_version(call, call.target, wanted)
 
 
-async def _require_latest(call: S3Call, location: Location) -> Version:
-    version = await find_version(call, location.name, LATEST_ID)
-    if version is None or version.is_deletion:
-        raise await missing_object(call, location)
-    return version
+async def _read_latest(call: S3Call, location: Location, start: int = 0, length: int = 0) -> FoundVersion:
+    found = await _find(call, FindVersion(location.name, LATEST_ID, start, length))
+    if found is not None and not found.version.is_deletion:
+        return found
+    await call.require_bucket(location)
+    if found is None or (await call.rules(location)).rule_for(location.name) is None:
+        raise location.no_such_key()
+    raise location.no_such_key(marker_headers(id_of(found.version)))
 
 
 # Headers
@@ -177,8 +219,11 @@ async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
     return headers
 
 
-async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
-    """Return the headers for the version that a change has just given the target. As at Amazon, null isn't named."""
+async def written_headers(call: S3Call, result: Reply, *, is_new: bool = True) -> dict[str, str]:
+    """Return the headers for the version that a change has given the target. As at Amazon, null isn't named.
+
+    ``is_new`` says that this request has written a new file. Its id then follows from its number and the rules.
+    """
     if not call.has_rules():
         return {}
     name = call.target.name
@@ -188,7 +233,8 @@ async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
         if rules.affect(name):
             if rules.state_of(name) is RuleState.KEEPING:
                 headers = {ID_HEADER: format_id(expect(int, result))}
-            if (version := await find_version(call, name, expect(int, result))) is not None:
+            needs_lookup = not is_new or call.have_rules_changed() or rules.may_expire(call.target.key)
+            if needs_lookup and (version := await find_version(call, name, expect(int, result))) is not None:
                 headers = await version_headers(call, version)
     return {header: text for header, text in headers.items() if text != NULL}
 

@@ -249,7 +249,11 @@ class Reader:
             return NOT_FOUND
         clock_us = self._backend.clock_us()
         version = with_retention_date(version, clock_us, self._backend.latest_date_us())
-        return answers.FoundVersion(version._replace(file=self._store.dated(version.file)), clock_us)
+        version = version._replace(file=self._store.dated(version.file))
+        if not query.length or version.is_deletion:
+            return answers.FoundVersion(version, clock_us)
+        part = self._read_range(caller, queries.ReadRange(query.name, query.start, query.length, version.file.version))
+        return answers.FoundVersion(version, clock_us, part.content) if isinstance(part, Excerpt) else part
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store

@@ -65,6 +65,8 @@ async def _store(call: S3Call, file: File, stored: str) -> int:
 
 async def _id_headers(call: S3Call, known: Version, number: int) -> dict[str, str]:
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
+        if (await call.rules(call.target)).rule_for(call.target.name) is None:
+            return {}
         tagged: Version | None = known
         if number != known.file.version:
             tagged = await versions.find_version(call, call.target.name, number)
