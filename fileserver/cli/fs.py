@@ -30,7 +30,8 @@ from fileserver.cli.fs_commands.spelling import exact_name, find_name, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client.options import variable_for
-from fileserver.client.streaming.local_file import Readable
+from fileserver.client.session import run
+from fileserver.client.streaming.local_file import FileWriter, Readable
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
@@ -249,22 +250,32 @@ def cat(cluster: ClusterAccess, names: tuple[str, ...], force: bool) -> None:
 
     Each file is printed as with read. Missing files are reported, and the rest are still printed.
     """
+    from fileserver.client.streaming.read_ahead import read_ahead  # noqa: PLC0415 - only cat needs it
+
     exit_status = Exit.OK
     with cluster.connected() as client:
-        for name in names:
+        found = [find_name(client, name) for name in names]
+        for name, content in zip(found, read_ahead(client.session, found), strict=True):
             try:
-                _print_file(client, find_name(client, name), None, force)
+                _print_file(client, name, None, force, content)
             except library.NoSuchFileError as error:
                 warn(shown(str(error), sys.stderr))
                 exit_status = Exit.NO_SUCH_FILE
     sys.exit(exit_status)
 
 
-def _print_file(client: library.Client, name: bytes, version: int | None, force: bool) -> None:
+def _print_file(
+    client: library.Client, name: bytes, version: int | None, force: bool, content: bytes | None = None
+) -> None:
+    """Print a file, which is streamed unless its ``content`` has been read already."""
     text = TextOutput(sys.stdout.buffer) if is_terminal(sys.stdout) and not force else None
+    output = text or sys.stdout.buffer
     try:
-        with explaining_absence(client, name, version):
-            client.read_into(name, text or sys.stdout.buffer, version=version)
+        if content is None:
+            with explaining_absence(client, name, version):
+                client.read_into(name, output, version=version)
+        else:
+            run(FileWriter(client.session.driver, output).write([content]))
         if text is not None:
             text.finish()
     except NotText:
