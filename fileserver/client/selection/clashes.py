@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterable
 from contextlib import suppress
+from itertools import filterfalse
 from typing import Final
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession
+from fileserver.client.selection.nearby import LISTED_PER_LOOKUP, Nearby
 from fileserver.client.selection.paths import ancestors_of, counterpart_of, is_directory, parents_of
 from fileserver.client.session import Reply, Session, expect, files_in
 from fileserver.model.answers import Details
@@ -20,8 +22,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import Info, ListFiles
 
-_LISTED_PER_LOOKUP: Final = 10
-"""About how many files a server lists in the time of one lookup."""
+_NOTHING_LISTED: Final = Nearby()
 
 
 class ClashError(BadRequestError):
@@ -40,9 +41,11 @@ def obstacles_among(present: Collection[Name], new: Collection[Name]) -> set[Nam
     return _counterparts(_with_folders(new) - taken) & taken
 
 
-async def find_obstacles(session: AnySession, new: Collection[Name]) -> dict[Name, File]:
+async def find_obstacles(
+    session: AnySession, new: Collection[Name], nearby: Nearby = _NOTHING_LISTED
+) -> dict[Name, File]:
     """Return the obstacles that new files or folders meet in the cluster. A folder comes with its first file."""
-    found = await existing(session, _counterparts(_with_folders(new)))
+    found = await existing(session, filterfalse(nearby.lacks, _counterparts(_with_folders(new))))
     shared = await existing(session, _counterparts(found))
     return {name: file for name, file in found.items() if counterpart_of(name) not in shared}
 
@@ -98,7 +101,7 @@ async def existing(session: AnySession, names: Iterable[Name], *, is_exact: bool
 async def existing_in(session: AnySession, path: Name, names: Collection[Name]) -> dict[Name, File]:
     """Return those of some files that exist. If they are in a small enough folder, one listing replaces the lookups."""
     if names and is_directory(path):
-        limit = _LISTED_PER_LOOKUP * len(names)
+        limit = LISTED_PER_LOOKUP * len(names)
         listed = dict(files_in(await session.call(ListFiles(path, limit=limit))))
         if len(listed) < limit:
             return {name: listed[name] for name in names if name in listed}

@@ -10,6 +10,8 @@ import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import suppress
+from itertools import filterfalse, groupby
+from operator import attrgetter
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 import click
@@ -24,18 +26,24 @@ from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
+from fileserver.client.errors import LockHeldError
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.selection.journals import check_within_cluster, journals_among, journals_around
-from fileserver.client.session import run
+from fileserver.client.selection.nearby import Nearby, list_nearby
+from fileserver.client.session import files_in, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
+from fileserver.model.queries import ListFiles, Stat
 from fileserver.model.s3.buckets import bucket_of, is_bucket
+from fileserver.model.sqlite_files import database_of
 
 _TRANSACTION_FILES: Final = 500
 """The files in one transaction."""
+_REFUSALS: Final = (BadRequestError, LockHeldError, NoSuchFileError)
+"""After these errors a transaction has changed nothing, and a part of it may succeed."""
 
 Action: TypeAlias = Literal["move", "copy", "delete"]
 
@@ -97,10 +105,7 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, d
     with cluster.connected() as client:
         job = _Job(client, "move", dry_run, as_json)
         selections = _aimed(client, job.select(sources, _file, _folder), sources, target)
-        leaving = {name for each in selections for name in each.names}
-        staying = _names_near_targets(client, selections) - leaving
-        _check_clashes(selections, staying)
-        _check_databases(client, selections, staying, moves=True)
+        _check_targets(client, selections, job.near_sources, moves=True)
         if folders := [(each.prefix, each.target) for each in selections if each.is_folder]:
             from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only folders need these imports
 
@@ -128,9 +133,7 @@ def cp(
     with cluster.connected() as client:
         job = _Job(client, "copy", dry_run, as_json)
         selections = _aimed(client, job.select(sources, *_finders(recursive)), sources, target)
-        staying = _names_near_targets(client, selections)
-        _check_clashes(selections, staying)
-        _check_databases(client, selections, staying, moves=False)
+        _check_targets(client, selections, job.near_sources, moves=False)
         job.run(selections)
 
 
@@ -181,7 +184,7 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
     with cluster.connected() as client:
         prefixes = [with_slash(_name(client, each)) for each in folders]
         selections = [_Selection(each, [each], each) for each in prefixes]
-        _check_clashes(selections, _names_near_targets(client, selections))
+        _check_clashes(selections, _names_near_targets(client, selections, run(list_nearby(client.session, prefixes))))
         for prefix in prefixes:
             is_new = not is_folder(client, prefix)
             if is_new and not is_folder(client, bucket_of(prefix)):
@@ -218,6 +221,20 @@ def _file(client: Client, name: bytes) -> _Selection | None:
         if is_folder(client, name):
             return None
         raise
+
+
+def _plain_names(client: Client, names: Sequence[bytes], nearby: Nearby) -> dict[bytes, bool]:
+    """Return whether a file exists, for those names that certainly aren't folders. The others need a `Finder`."""
+    candidates = [name for name in names if not name.endswith(b"/") and not is_too_long(name + b"/")]
+    exists = {name: True for name in candidates if name in nearby.present and nearby.lacks(name + b"/")}
+    # A listing can't tell a missing file from a forbidden one.
+    unlisted = [name for name in candidates if name not in exists and name + b"/" not in nearby.present]
+    files = run(client.session.ask_all([Stat(name) for name in unlisted]))
+    folders = run(client.session.ask_all([ListFiles(name + b"/", limit=1) for name in unlisted]))
+    for name, file, folder in zip(unlisted, files, folders, strict=True):
+        if not isinstance(file, DeniedError) and not isinstance(folder, ClientError) and not files_in(folder):
+            exists[name] = not isinstance(file, NoSuchFileError)
+    return exists
 
 
 def _folder(client: Client, name: bytes) -> _Selection | None:
@@ -280,9 +297,28 @@ def _check_overlap(selections: Sequence[_Selection]) -> None:
             raise BadRequestError(f"the new path of {name.decode()} would be longer than {PATH_BYTES_MAX} bytes")
 
 
-def _names_near_targets(client: Client, selections: Sequence[_Selection]) -> set[bytes]:
+def _check_targets(client: Client, selections: Sequence[_Selection], near_sources: Nearby, *, moves: bool) -> None:
+    """Refuse a copy or a move that would cause a clash, or separate a SQLite database from its journal."""
+    near_targets = run(list_nearby(client.session, [each.target for each in selections]))
+    targets = {name: new for each in selections for name, new in each.pairs()}
+    staying = _names_near_targets(client, selections, near_targets)
+    if moves:
+        staying -= targets.keys()
+    _check_clashes(selections, staying)
+
+    files = [each for each in selections if not each.is_folder]
+    journals = journals_among((*targets, *staying))
+    journals.update(filterfalse(near_targets.lacks, journals_around([each.target for each in files])))
+    for journal in journals_around([each.prefix for each in files]):
+        is_listable = database_of(journal) in near_sources.present  # A public file can be readable, but not listed.
+        if not (is_listable and near_sources.lacks(journal)):
+            journals.add(journal)
+    run(check_within_cluster(client.session, targets, journals, moves=moves))
+
+
+def _names_near_targets(client: Client, selections: Sequence[_Selection], nearby: Nearby) -> set[bytes]:
     """Return the files in the target folders, and those whose names clash with a target."""
-    around = run(find_obstacles(client.session, [each.target for each in selections]))
+    around = run(find_obstacles(client.session, [each.target for each in selections], nearby))
     # An empty folder brings nothing that could clash inside its target.
     targets = [each.target for each in selections if each.is_folder and each.names != [each.prefix]]
     present = {name for name in around if not name.endswith(b"/")}
@@ -308,14 +344,6 @@ def _check_clashes(selections: Sequence[_Selection], staying: Set[bytes]) -> Non
         fail(f"{obstacle.removesuffix('/')} is {what}: choose another name, or first delete {loss} with {command}")
 
 
-def _check_databases(client: Client, selections: Sequence[_Selection], staying: Set[bytes], *, moves: bool) -> None:
-    """Raise SplitDatabaseError if a SQLite database would be separated from its journal."""
-    targets = {name: new for each in selections for name, new in each.pairs()}
-    single_files = [name for each in selections if not each.is_folder for name in (each.prefix, each.target)]
-    journals = journals_among((*targets, *staying)) | journals_around(single_files)
-    run(check_within_cluster(client.session, targets, journals, moves=moves))
-
-
 # Making the changes
 
 
@@ -323,6 +351,8 @@ class _Job:
     """One run of a command."""
 
     def __init__(self, client: Client, action: Action, is_dry_run: bool, as_json: bool) -> None:
+        self.near_sources = Nearby()
+        """What `select` has listed."""
         self._client: Final = client
         self._action: Final = action
         self._is_dry_run: Final = is_dry_run
@@ -335,9 +365,16 @@ class _Job:
     def select(self, arguments: Sequence[str], *finders: Finder, may_be_missing: bool = False) -> list[_Selection]:
         """Return what the first successful finder finds for each argument. Report missing ones, and go on."""
         self._may_be_missing = may_be_missing
+        names = [_name(self._client, each) for each in arguments]
+        self.near_sources = run(list_nearby(self._client.session, names))
+        exists = _plain_names(self._client, names, self.near_sources) if len(names) > 1 else {}
         selections = []
-        for name in [_name(self._client, each) for each in arguments]:
-            if found := next(filter(None, (find(self._client, name) for find in finders)), None):
+        for name in names:
+            if name in exists:
+                found = _Selection(name, [name]) if exists[name] else None
+            else:
+                found = next(filter(None, (find(self._client, name) for find in finders)), None)
+            if found:
                 selections.append(found)
             else:
                 self._report_missing(name)
@@ -346,8 +383,7 @@ class _Job:
     def run(self, selections: Sequence[_Selection]) -> None:
         """Make the changes, and end the program."""
         try:
-            for selection in selections:
-                self._execute(selection)
+            self._execute(selections)
         except ClientError as error:
             if not self._done:
                 raise
@@ -358,21 +394,46 @@ class _Job:
         self._list_done()
         sys.exit(self._exit_status)
 
-    def _execute(self, selection: _Selection) -> None:
-        pairs = [*selection.pairs()]
+    def _execute(self, selections: Sequence[_Selection]) -> None:
         if self._is_dry_run:
-            self._done.extend(pairs)
-        elif not selection.is_folder:
-            if not self._change(pairs):
-                self._report_missing(selection.prefix)
-        else:
-            try:
-                self._change_folder(selection, pairs)
-            except ClientError as error:
-                if error.reason is not Reason.ALLOWANCE_USED_UP:
-                    raise
-                warn(f"disk space is short, so the files in {selection.prefix.decode()} are done one at a time")
-                self._change_singly(pairs)
+            self._done.extend(pair for each in selections for pair in each.pairs())
+            return
+        for are_folders, group in groupby(selections, attrgetter("is_folder")):
+            if are_folders:
+                for selection in group:
+                    self._execute_folder(selection)
+            else:
+                pairs = [pair for each in group for pair in each.pairs()]
+                for start in range(0, len(pairs), _TRANSACTION_FILES):
+                    self._change_files(pairs[start : start + _TRANSACTION_FILES])
+
+    def _change_files(self, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        """Change files with the outcome of doing so in turn: report the missing ones, and stop at any other error."""
+        try:
+            self._commit(pairs)
+        except ClientError as error:
+            if len(pairs) == 1 and isinstance(error, NoSuchFileError):
+                ((name, _),) = pairs
+                self._report_missing(name)
+            elif len(pairs) > 1 and error.reason is Reason.ALLOWANCE_USED_UP:
+                for pair in pairs:
+                    self._change_files([pair])
+            elif len(pairs) > 1 and isinstance(error, _REFUSALS):
+                middle = len(pairs) // 2
+                self._change_files(pairs[:middle])
+                self._change_files(pairs[middle:])
+            else:
+                raise
+
+    def _execute_folder(self, selection: _Selection) -> None:
+        pairs = [*selection.pairs()]
+        try:
+            self._change_folder(selection, pairs)
+        except ClientError as error:
+            if error.reason is not Reason.ALLOWANCE_USED_UP:
+                raise
+            warn(f"disk space is short, so the files in {selection.prefix.decode()} are done one at a time")
+            self._change_singly(pairs)
 
     def _change_folder(self, selection: _Selection, pairs: Sequence[tuple[bytes, bytes]]) -> None:
         if self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
@@ -394,26 +455,26 @@ class _Job:
             if pair not in done:
                 self._change([pair])
 
-    def _change(self, pairs: Sequence[tuple[bytes, bytes]]) -> bool:
-        """Change files, except for those that have gone since they were listed. Return whether there were any."""
-        commands = tuple(self._command_for(name, new) for name, new in pairs)
-        session = self._client.session
+    def _change(self, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        """Change files of a folder, except for those that have gone since they were listed."""
         if not self._are_files_vanishing:
             with suppress(NoSuchFileError):
-                run(session.call(Proposal(commands, is_transaction=True)))
-                self._done.extend(pairs)
-                return True
+                self._commit(pairs)
+                return
             if len(pairs) == 1:
-                return False
+                return
             # One missing file aborts a whole transaction, and more may expire before each further attempt.
             self._are_files_vanishing = True
-        errors = run(session.change_each(commands))
-        changed = [pair for pair, error in zip(pairs, errors, strict=True) if error is None]
-        self._done.extend(changed)
+        errors = run(self._client.session.change_each([self._command_for(name, new) for name, new in pairs]))
+        self._done.extend(pair for pair, error in zip(pairs, errors, strict=True) if error is None)
         for error in errors:
             if error is not None and not isinstance(error, NoSuchFileError):
                 raise error
-        return bool(changed)
+
+    def _commit(self, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        commands = tuple(self._command_for(name, new) for name, new in pairs)
+        run(self._client.session.call(Proposal(commands, is_transaction=True)))
+        self._done.extend(pairs)
 
     def _command_for(self, name: bytes, new: bytes) -> Command:
         match self._action:
