@@ -25,7 +25,8 @@ from fileserver.cli.fs_commands.files.content import NotText, TextOutput, takes_
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, file_at, skipped_if_unknown
-from fileserver.cli.fs_commands.lazy_commands import LazyCommands
+from fileserver.cli.fs_commands.lazy_commands import LazyCommands, short_help
+from fileserver.cli.fs_commands.overview import SECTIONS
 from fileserver.cli.fs_commands.spelling import exact_name, find_name, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
@@ -38,16 +39,6 @@ from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
-SECTIONS: Final = {
-    "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share", "mount"),
-    "Single files, for scripts": ("read", "write", "append", "cas", "incr", "delete", "touch", "stat", "list", "lock"),
-    "History": ("log", "versions", "undo", "revert", "keep", "purge", "notify"),
-    "Backups": ("backup", "restore", "copy"),
-    "Users and security": ("login", "logout", "users", "quota", "domain", "certificates"),
-    "The cluster": ("status", "health", "top", "members", "leader", "verify", "stop"),
-    "The shell": ("completion",),
-}
-"""How the help groups the commands."""
 MODULES: Final = {
     "admin.certificates": ("certificates",),
     "admin.domain": ("domain",),
@@ -91,13 +82,11 @@ class FileClient(ProgramGroup):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands in their sections; see click."""
         width = max(map(len, self.commands))
-        for title, names in SECTIONS.items():
-            commands = {name: each for name in names if (each := self.get_command(ctx, name))}
-            limit = formatter.width - width - 6
+        limit = formatter.width - width - 6
+        for title, summaries in SECTIONS.items():
+            rows = [(name.ljust(width), short_help(name, summary, limit)) for name, summary in summaries.items()]
             with formatter.section(title):
-                formatter.write_dl(
-                    [(name.ljust(width), each.get_short_help_str(limit)) for name, each in commands.items()]
-                )
+                formatter.write_dl(rows)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command, or name the one that does the job of a guessed one; see click."""

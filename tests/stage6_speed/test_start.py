@@ -10,6 +10,8 @@ from typing import get_type_hints
 import pytest
 
 from fileserver import client, config
+from fileserver.cli import fs
+from fileserver.cli.fs_commands.overview import SECTIONS
 from fileserver.client import Address, Client
 from fileserver.local_cluster import registry
 from tests.support.standalone import standalone_server
@@ -63,12 +65,12 @@ def check(code: str, arguments: list[str], environment: dict[str, str], modules_
 @pytest.mark.parametrize(
     ("line", "modules_max"),
     [
-        ("read kept", 91),
-        ("write new content", 91),
-        ("cas first 0 content", 91),
-        ("delete doomed", 91),
-        ("stat kept", 94),
-        ("list", 94),
+        ("read kept", 92),
+        ("write new content", 92),
+        ("cas first 0 content", 92),
+        ("delete doomed", 92),
+        ("stat kept", 95),
+        ("list", 95),
     ],
 )
 def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, monkeypatch):
@@ -76,6 +78,17 @@ def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, m
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     registry.remember(tmp_path, [server], [tmp_path / "pid"])
     check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(server)}, modules_max)
+
+
+def test_the_help_loads_no_commands() -> None:
+    check(FS, ["fs", "--help"], {}, 92)
+
+
+@pytest.mark.linux("commands that other platforms refuse")
+def test_the_overview_has_the_first_sentence_of_each_command() -> None:
+    listed = {name: summary for section in SECTIONS.values() for name, summary in section.items()}
+    commands = {name: each for name, each in fs.main.commands.items() if not each.hidden}
+    assert listed == {name: each.get_short_help_str(limit=200) for name, each in commands.items()}
 
 
 def test_finding_the_cluster_of_a_local_server_does_not_load_the_server() -> None:

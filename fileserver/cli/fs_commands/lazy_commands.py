@@ -30,9 +30,8 @@ class LazyCommands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> click.Command:
         """Return a command. Raises KeyError."""
         entry = self.data[name]
-        refusal = support.needs_linux(name)
-        if refusal and name in _LINUX_ONLY:
-            return _refusing(name, refusal + _LINUX_ONLY[name])
+        if refusing := _refusing(name):
+            return refusing
         if isinstance(entry, str):
             members = vars(import_module(f".{entry}", __package__)).values()
             self.data[name] = next(each for each in members if isinstance(each, click.Command) and each.name == name)
@@ -40,7 +39,17 @@ class LazyCommands(UserDict[str, Any]):
         return command
 
 
-def _refusing(name: str, refusal: str) -> click.Command:
-    """Return a command that fails with this message, whatever its arguments are."""
+def short_help(name: str, summary: str, limit: int) -> str:
+    """Return a command's line in the list of commands, without loading the command."""
+    command = _refusing(name) or click.Command(name, help=summary)
+    return command.get_short_help_str(limit)
+
+
+def _refusing(name: str) -> click.Command | None:
+    """If this platform lacks a command, return one that says so, whatever its arguments are."""
+    why = support.needs_linux(name)
+    if not why or name not in _LINUX_ONLY:
+        return None
+    refusal = why + _LINUX_ONLY[name]
     settings = {"ignore_unknown_options": True, "allow_extra_args": True}
     return click.Command(name, settings, lambda: fail(refusal), help=refusal, short_help="Needs Linux.", hidden=True)
