@@ -144,14 +144,22 @@ def addresses_of(host: str) -> list[str]:
     return list(dict.fromkeys(str(place[0]) for *_, place in found))
 
 
+def _without_idna(ip: str) -> Any:
+    """Given text, `socket` would load the codec for international names, which an IP address doesn't need."""
+    return ip.encode() if ip.isascii() else ip
+
+
+def socket_for_ip(ip: str, port: int) -> tuple[socket.socket, Any]:
+    """Return a new TCP socket for a numeric address, and the argument for its ``connect``. Raises OSError."""
+    found = socket.getaddrinfo(_without_idna(ip), port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    family, kind, _, _, address = found[0]
+    return socket.socket(family, kind), address
+
+
 def connect_to_ip(ip: str, port: int, timeout: float | None) -> socket.socket:
     """Return a TCP connection to a numeric address, without the check that `addresses_of` avoids. Raises OSError."""
-    # Given text, `socket` would load the codec for international names, which an IP address doesn't need.
-    host: Any = ip.encode() if ip.isascii() else ip
     if sys.platform == "darwin":
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
-        family, kind, _, _, address = found[0]
-        connection = socket.socket(family, kind)
+        connection, address = socket_for_ip(ip, port)
         try:
             connection.settimeout(timeout)
             connection.connect(address)
@@ -160,4 +168,4 @@ def connect_to_ip(ip: str, port: int, timeout: float | None) -> socket.socket:
             raise
         return connection
     else:
-        return socket.create_connection((host, port), timeout=timeout)
+        return socket.create_connection((_without_idna(ip), port), timeout=timeout)

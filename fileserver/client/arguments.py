@@ -11,6 +11,7 @@ import time
 import warnings
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from mmap import mmap
 from typing import Any, Final, TypeAlias
 
@@ -42,7 +43,7 @@ DEFAULT_LINK_SECONDS = 24 * 3600
 _SERVED_ATTRIBUTES: Final = frozenset(
     ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type")
 )
-_match_header: Final = re.compile(r"(cache|content)[-_]?(.+)", re.IGNORECASE).fullmatch
+_match_header: Final = partial(re.fullmatch, r"(cache|content)[-_]?(.+)", flags=re.IGNORECASE)
 _is_plain = re.compile(rb"[!-$&-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 """Matches printable ASCII without spaces and percent signs."""
 

@@ -26,8 +26,9 @@ _AFTER_PERCENT: Final = (
     rb"(?:[01][0-9A-F]|20|7F|C2%(?:[89][0-9A-F]|A0)|E1%9A%80|E2%80%(?:8[0-9A]|A[89F])|E2%81%9F|E3%80%80)"
 )
 """The rest of the escape of any forbidden character."""
-_ESCAPE: Final = re.compile(rb"%%%b|%%25(?=(?:25)*%b)" % (_AFTER_PERCENT, _AFTER_PERCENT))
-_AMBIGUOUS_PERCENT: Final = re.compile(rb"%%(?=(?:25)*%b)" % _AFTER_PERCENT)
+# Few names have a percent sign, so these are compiled on first use.
+_ESCAPE: Final = rb"%%%b|%%25(?=(?:25)*%b)" % (_AFTER_PERCENT, _AFTER_PERCENT)
+_AMBIGUOUS_PERCENT: Final = rb"%%(?=(?:25)*%b)" % _AFTER_PERCENT
 _ESCAPE_BYTES: Final = b"%0123456789ABCDEF"
 _ESCAPED_RANGES: Final = (b"\0", b"!"), (b"%", b"&"), (b"\x7f", b"\x80"), (b"\xc2", b"\xc3"), (b"\xe1", b"\xe4")
 """The bytes that a path can have where its name has a ``%``."""
@@ -45,7 +46,7 @@ def is_forbidden(character: str) -> bool:
 
 def name_of(path: bytes) -> Name:
     """Return the name of the file with this path."""
-    return stored_name(_AMBIGUOUS_PERCENT.sub(b"%25", path) if _PERCENT in path else path)
+    return stored_name(re.sub(_AMBIGUOUS_PERCENT, b"%25", path) if _PERCENT in path else path)
 
 
 def path_of(name: Name) -> bytes:
@@ -53,7 +54,7 @@ def path_of(name: Name) -> bytes:
     if _PERCENT not in name:
         return name
     path = name.replace(b"%20", b" ")  # Most names have no other escapes.
-    return _ESCAPE.sub(lambda escape: unquote_to_bytes(escape[0]), name) if _PERCENT in path else path
+    return re.sub(_ESCAPE, lambda escape: unquote_to_bytes(escape[0]), name) if _PERCENT in path else path
 
 
 def is_too_long(name: Name) -> bool:

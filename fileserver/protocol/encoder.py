@@ -18,10 +18,10 @@ from fileserver.protocol.details import encode_attributes
 from fileserver.protocol.fields import NUMBYTES, ORIGIN
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from fileserver.protocol.requests import Begin, Commit, Request
-from fileserver.protocol.telnet import ESCAPE
 
 _JOINED_BYTES_MAX: Final = 256 * 1024
 """Content up to this size is copied, so that one system call sends the request."""
+_TELNET_ESCAPE: Final = 0xFF
 _is_plain: Final = re.compile(rb"[!-~]+").fullmatch
 _is_word: Final = re.compile(rb"[^\s\xff]+").fullmatch
 _SYNTAXES_OF: Final = {
@@ -159,7 +159,7 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
         else:
             words[:0] = b"once", once.client, b"%d" % once.number
     line = b" ".join(words)
-    if line.split() != words or ESCAPE[0] in line:
+    if line.split() != words or _TELNET_ESCAPE in line:
         raise ValueError(f"a field of {syntax.word.decode()} is empty, or contains white space or the byte FF")
     modified_us = getattr(request, "modified_us", 0)
     attributes_in_line = 1 if flags else 0

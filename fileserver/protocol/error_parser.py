@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
 from fileserver.model import errors
@@ -21,7 +21,9 @@ class AbortedAt:
     name: Name
 
 
-_match_error: Final = re.compile(
+# A program that meets no error needn't compile these.
+_match_error: Final = partial(
+    re.fullmatch,
     rb"""ERR_(?:
         (?P<not_found>FILE_NOT_FOUND|VERSION[ ](?P<current>\d{1,20}))(?:[ ](?P<name>[^ ]+))?
         | GONE[ ](?P<oldest>\d{1,20})
@@ -30,10 +32,10 @@ _match_error: Final = re.compile(
         | (?P<word>CMD_ERR|DENIED|BUSY[ ](?P<seconds>\d{1,20})|INTERNAL(?:[ ]not[ ]applied:|[ ]outcome[ ]unknown:)?)
           (?:[ ](?P<text>.*))?
     )""",
-    re.VERBOSE,
-).fullmatch
-_match_waited: Final = re.compile(r"(.*) \(waited ([1-9][0-9]*(?:\.[0-9]+)?|0\.[0-9]+) s\)").fullmatch
-_is_number: Final = re.compile(r"0|[1-9][0-9]{0,19}").fullmatch
+    flags=re.VERBOSE,
+)
+_match_waited: Final = partial(re.fullmatch, r"(.*) \(waited ([1-9][0-9]*(?:\.[0-9]+)?|0\.[0-9]+) s\)")
+_is_number: Final = partial(re.fullmatch, r"0|[1-9][0-9]{0,19}")
 
 
 def _matcher(template: str) -> Callable[[str], re.Match[str] | None]:

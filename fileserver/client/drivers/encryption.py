@@ -39,7 +39,7 @@ class Encryption:
             if isinstance(self._context, RenewedContext):
                 self._context.renew()
                 self._follow_patching(self._context)
-            name = certified_name(server.host)
+            name = certified_name(server.host).encode()  # For a str, `ssl` would load the IDNA codec.
             try:
                 return self._context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
             except OSError as error:

@@ -14,7 +14,7 @@ from fileserver.client.core.failures import NoConnectionError
 from fileserver.client.drivers.racing import race
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.config import Address
-from raftnode.portable import socket_error
+from raftnode.portable import socket_error, socket_for_ip
 
 T = TypeVar("T")
 _OPERATIONS_PER_TURN: Final = 16
@@ -105,10 +105,7 @@ class NonBlockingDriver(SystemDriver, ABC):
         return channel
 
     async def _connect(self, endpoint: Address, seconds: float) -> socket.socket:
-        ((family, kind, _, _, address), *_) = socket.getaddrinfo(
-            endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
-        )
-        connected = socket.socket(family, kind)
+        connected, address = socket_for_ip(endpoint.host, endpoint.port)
         try:
             connected.setblocking(False)
             try:

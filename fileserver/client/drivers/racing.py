@@ -16,7 +16,7 @@ from typing import Final
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
 from fileserver.client.drivers.system import prepare
 from fileserver.config import Address
-from raftnode.portable import socket_error
+from raftnode.portable import socket_error, socket_for_ip
 
 _ATTEMPT_DELAY_SECONDS: Final = 0.25
 _POLL_SECONDS: Final = 0.002
@@ -54,10 +54,8 @@ class _Attempts:
 
     def begin(self, endpoint: Address) -> None:
         try:
-            ((family, kind, _, _, address), *_) = socket.getaddrinfo(
-                endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
-            )
-            connecting = self.pending[endpoint] = socket.socket(family, kind)
+            connecting, address = socket_for_ip(endpoint.host, endpoint.port)
+            self.pending[endpoint] = connecting
             connecting.setblocking(False)
             with suppress(BlockingIOError):
                 connecting.connect(address)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import sys
 from typing import Final
@@ -38,6 +37,9 @@ def flush_whole(descriptor: int) -> None:
     """Flush the file system that an open file is on, subject to `NEEDS_FSYNC_FIRST`. Raises OSError."""
     if NEEDS_FSYNC_FIRST:
         flush(descriptor)
-    elif ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+        return
+    import ctypes  # noqa: PLC0415 - it takes time, and only large downloads need it
+
+    if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Final, Protocol
 
 import anycrc
-from crc32c import crc32c
 
 
 class Hash(Protocol):
@@ -36,7 +35,8 @@ class _Crc:
 
 ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
     "crc32": partial(_Crc, anycrc.Model("CRC32").calc, 4),
-    "crc32c": partial(_Crc, crc32c, 4),
+    # The package crc32c is faster by 0.1 ms per MiB, but importing it would add 20 ms to each put and get.
+    "crc32c": partial(_Crc, anycrc.Model("CRC32C").calc, 4),
     "crc64nvme": partial(_Crc, anycrc.Model("CRC64-NVME").calc, 8),
     "sha1": partial(hashlib.sha1, usedforsecurity=False),
     "sha256": hashlib.sha256,

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import ssl
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -110,6 +109,8 @@ def _as_file(text: str) -> Iterator[str]:
             file.flush()
             yield str(_OPEN_FILES / str(file.fileno()))
     else:
+        import tempfile  # noqa: PLC0415 - it takes time, and Linux doesn't need it
+
         with tempfile.TemporaryDirectory() as directory:  # Windows can't open a temporary file a second time.
             path = Path(directory, "pem")
             path.write_text(text, encoding="ascii")
