@@ -1,10 +1,29 @@
-"""Lets a package offer names without importing their modules until somebody asks for one."""
+"""Makes loading cheap: packages can import their modules on demand, and the garbage collector can skip them."""
 
 from __future__ import annotations
 
+import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from importlib import import_module
+
+
+@contextmanager
+def lasting_objects(*, frozen_above: int = 0) -> Iterator[None]:
+    """Collect no garbage in a block that only builds lasting objects. If there are enough of them, then freeze them.
+
+    Modules are such objects. Searching them for garbage would take a quarter of the time to load them.
+    """
+    collects = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+        if gc.get_count()[0] > frozen_above:
+            gc.freeze()
+    finally:
+        if collects:
+            gc.enable()
 
 
 def lazy_names(package_name: str, *modules: str) -> tuple[Callable[[str], object], Callable[[], list[str]]]:

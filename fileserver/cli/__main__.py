@@ -8,6 +8,7 @@ status 0 if the program runs servers, as a later ^C does, and otherwise by the s
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import signal
@@ -19,6 +20,7 @@ from typing import Final
 
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
+from fileserver.lazy import lasting_objects
 from fileserver.platforms import support
 
 PROGRAMS: Final = {
@@ -81,11 +83,9 @@ def run(name: str, typed_name: str) -> None:
     if at_interrupt is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     package = "fileserver.lab.cli" if name in LAB else "fileserver.cli"
-    # Modules aren't garbage. Searching them anyway would take a quarter of the time to load them, and as long at exit.
-    gc.disable()
-    program = import_module(f"{package}.{name}")
-    gc.freeze()
-    gc.enable()
+    with lasting_objects():
+        program = import_module(f"{package}.{name}")
+    atexit.register(gc.freeze)  # The exiting interpreter would search all that was created since for garbage.
     signal.signal(signal.SIGINT, at_interrupt)
     program.main(prog_name=typed_name)
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from fileserver.cli.common import fail
+from fileserver.lazy import lasting_objects
 from fileserver.platforms import support
 
 _LINUX_ONLY: Final = {
@@ -33,7 +34,8 @@ class LazyCommands(UserDict[str, Any]):
         if refusing := _refusing(name):
             return refusing
         if isinstance(entry, str):
-            members = vars(import_module(f".{entry}", __package__)).values()
+            with lasting_objects():
+                members = vars(import_module(f".{entry}", __package__)).values()
             self.data[name] = next(each for each in members if isinstance(each, click.Command) and each.name == name)
         command: click.Command = self.data[name]
         return command

@@ -12,10 +12,11 @@ from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Final
 
+from fileserver.lazy import lasting_objects
 from raftnode.eventloop.ticks import sleep_roughly
 
 INTERVAL_SECONDS: Final = 0.2
@@ -52,15 +53,6 @@ class Collector:
         self._due_at = started_at + INTERVAL_SECONDS
 
 
-@contextmanager
-def loading() -> Iterator[None]:
+def loading() -> AbstractContextManager[None]:
     """Collect nothing in a block that only builds lasting objects, and freeze them afterwards if they are many."""
-    collects = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-        if gc.get_count()[0] > MANY_OBJECTS:
-            gc.freeze()
-    finally:
-        if collects:
-            gc.enable()
+    return lasting_objects(frozen_above=MANY_OBJECTS)
