@@ -10,8 +10,7 @@ from functools import partial
 from io import FileIO
 from typing import Final, NamedTuple
 
-import anyio.to_thread
-
+from fileserver.client.sync.threads import in_thread
 from fileserver.model.attributes.checksums import ALGORITHMS, Hash
 from fileserver.model.files import CHECKSUM_PREFIX
 from fileserver.platforms.entries import entries
@@ -21,6 +20,8 @@ _ETAG: Final = "etag"
 STORED: Final = (FASTEST, _ETAG)
 """What ``put`` stores. S3 clients expect the MD5 as the ETag."""
 _PIECE_BYTES: Final = 1 << 20
+_STEP_BYTES: Final = 16 * _PIECE_BYTES
+"""What one thread reads. A cancellation has to wait for it."""
 
 _md5: Final = partial(hashlib.md5, usedforsecurity=False)
 _ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
@@ -67,14 +68,15 @@ class Digests:
     async def add_file(self, file: FileIO, size_bytes: int) -> Digests:
         """Add a file that is expected to have this size, without moving its position. Return these digests."""
 
-        def add_piece(offset: int) -> None:
-            self.write(entries.read_at(file.fileno(), min(_PIECE_BYTES, size_bytes + 1), offset))
+        def add_step(start: int) -> None:
+            for offset in range(start, min(start + _STEP_BYTES, size_bytes + 1), _PIECE_BYTES):
+                self.write(entries.read_at(file.fileno(), min(_PIECE_BYTES, size_bytes + 1), offset))
 
         if size_bytes < _PIECE_BYTES:
-            add_piece(0)
+            add_step(0)
         else:
-            for offset in range(0, size_bytes + 1, _PIECE_BYTES):
-                await anyio.to_thread.run_sync(add_piece, offset)
+            for start in range(0, size_bytes + 1, _STEP_BYTES):
+                await in_thread(add_step, start)
         return self
 
     def checksum(self, algorithm: str) -> Checksum:

@@ -68,7 +68,6 @@ async def transfers_to_put(
         meant = path_of(path)
         if meant != path and not await _found(client, path) and await _found(client, meant):
             report.warn(f"put takes paths, so {path.decode()} is new, and not the existing '{meant.decode()}'")
-    await client.prepare_writes()
     return await _transfers(client, ends, report, rules)
 
 

@@ -6,11 +6,11 @@ the middle of a transaction, and it doesn't matter which changes the watch has m
 
 from __future__ import annotations
 
+import asyncio
 import math
+import time
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
-
-import anyio
 
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError
 from fileserver.client.sync.get import Get
@@ -39,7 +39,7 @@ async def plan_patiently(plan: Callable[[], Awaitable[list[Transfer]]], report: 
                 report.warn(f"{missing}; waiting for it")
         except NotAppliedError as error:
             report.warn(f"{reason_for(error)}; trying again")
-        await anyio.sleep(_RETRY_SECONDS)
+        await asyncio.sleep(_RETRY_SECONDS)
 
 
 async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Awaitable[None]]) -> NoReturn:
@@ -71,7 +71,7 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
                 is_first = False
             await after_run(is_complete)
             if watch is None:
-                await anyio.sleep(_RETRY_SECONDS)
+                await asyncio.sleep(_RETRY_SECONDS)
             elif not await _await_changes(transfer, watch, is_complete=is_complete):
                 await watch.close()
                 watch = None
@@ -96,17 +96,17 @@ async def _await_changes(transfer: Transfer, watch: AsyncWatch, *, is_complete: 
             # A watch silently leaves out what the user may no longer read.
             if not is_complete or await transfer.partly_readable():
                 return True
-        until = anyio.current_time() + _GROUP_SECONDS_MAX
+        until = time.monotonic() + _GROUP_SECONDS_MAX
         grace = GracePeriod(transfer.client.session)
         while changes or grace.is_waiting:
             if changes and changes[0].what == "reset":
                 return False
             if changes and transfer.rules.deletes:
                 await grace.note(changes)
-            if anyio.current_time() >= until and not grace.is_waiting:
+            if time.monotonic() >= until and not grace.is_waiting:
                 break
             changes = await watch.wait_for_transaction(_QUIET_SECONDS)
     except ClientError:
-        await anyio.sleep(_RETRY_SECONDS)
+        await asyncio.sleep(_RETRY_SECONDS)
         return False
     return True

@@ -6,6 +6,7 @@ caller's tasks; and a blocking program may have a running loop in its own thread
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, closing
@@ -61,7 +62,7 @@ class Job:
         except FileNotFoundError as error:
             error.strerror = f"{error.strerror} (put() uploads local files; write(name, content) stores a value)"
             raise
-        async with Remote.connected(self._options) as client:
+        async with Remote.connected(self._options.async_session(), writes=True) as client:
             (transfer,) = await transfers_to_put(client, sources, target, self, self._rules, are_several=False)
             self._paths_of = partial(transfer.whole_paths, is_put=True)
             with closing(transfer.directory):
@@ -82,7 +83,7 @@ class Job:
     async def _get(self, path: AnyName, local: AnyPath | None, at: When | None) -> Summary:
         source = _remote(path)
         target = None if local is None else _local(local)
-        async with Remote.connected(self._options) as client:
+        async with Remote.connected(self._options.async_session(), writes=False) as client:
             transfers = await transfers_to_get(
                 client, [source], target, self, self._rules, follows=False, at=at, takes_names=type(path) is bytes
             )
@@ -153,16 +154,27 @@ def _remote(path: AnyName) -> bytes:
     return path.encode(errors="surrogateescape") if isinstance(path, str) else path
 
 
+async def _run_as_task(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
+    """Cancel a job only once, as asyncio's code expects. AnyIO would also cancel each step of its cleanup."""
+    task = asyncio.ensure_future(method(*arguments))
+    try:
+        return await asyncio.shield(task)
+    finally:
+        task.cancel()
+        with anyio.CancelScope(shield=True):
+            await asyncio.wait([task])
+
+
 def run_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Run a method of a `Job`, and wait for it. ^C cancels it, and waits until it has cleaned up."""
     with start_blocking_portal() as portal:
-        return portal.call(method, *arguments)
+        return portal.call(_run_as_task, method, *arguments)
 
 
 async def await_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Like `run_in_thread`, for a task, which can be cancelled."""
     with ExitStack() as thread:
-        future = thread.enter_context(start_blocking_portal()).start_task_soon(method, *arguments)
+        future = thread.enter_context(start_blocking_portal()).start_task_soon(_run_as_task, method, *arguments)
         try:
             return await anyio.to_thread.run_sync(future.result, abandon_on_cancel=True)
         finally:

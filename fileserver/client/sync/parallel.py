@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from typing import Final, TypeVar
-
-import anyio
 
 from fileserver.client.errors import BadRequestError, ClientError, LockHeldError
 from fileserver.client.sync.report import Meter, Report, reason_for
@@ -66,20 +65,19 @@ async def gathered(ask: Callable[[bytes], Awaitable[Result]], paths: Collection[
 
 async def _run(handle: Callable[[bytes], Awaitable[None]], *groups: tuple[Collection[bytes], int]) -> None:
     """Share each group of paths among its number of tasks. The first ClientError cancels all tasks, and is raised."""
-    errors: list[ClientError] = []
+    errors: list[Exception] = []
 
     async def work(shared: Iterator[bytes]) -> None:
-        try:
-            for path in shared:
-                await handle(path)
-        except ClientError as error:  # The task group would wrap it in an ExceptionGroup.
-            errors.append(error)
-            tasks.cancel_scope.cancel()
+        for path in shared:
+            await handle(path)
 
-    async with anyio.create_task_group() as tasks:
-        for paths, count in groups:
-            shared = iter(paths)
-            for _ in range(min(count, len(paths))):
-                tasks.start_soon(work, shared)
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            for paths, count in groups:
+                shared = iter(paths)
+                for _ in range(min(count, len(paths))):
+                    tasks.create_task(work(shared))
+    except* ClientError as group:
+        errors.extend(group.exceptions)
     if errors:
         raise errors[0]

@@ -13,10 +13,10 @@ from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError
 from fileserver.client.history.log import read_log
 from fileserver.client.history.past import locate
 from fileserver.client.operations import Operations
-from fileserver.client.options import ClientOptions
 from fileserver.client.results import Instant
 from fileserver.client.selection.clashes import existing
 from fileserver.client.selection.paths import is_directory
+from fileserver.client.session import Session
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.attributes.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
@@ -61,28 +61,35 @@ class Remote(Operations):
 
     @classmethod
     @asynccontextmanager
-    async def connected(cls, options: ClientOptions) -> AsyncIterator[Remote]:
-        """Yield a client with connections of its own, which has checked the status."""
-        client = cls(options.async_session())
+    async def connected(cls, session: Session, *, writes: bool) -> AsyncIterator[Remote]:
+        """Yield a client that takes over a new session, and has checked the status.
+
+        With ``writes``, files keep their owners, and it uses the leader, so that no server has to forward the content.
+        """
+        if writes:
+            session.servers.greeting = [Introduce(session.name or NOBODY, keeps_access=True)]
+        client = cls(session)
         try:
-            await client.check_status()
+            status = await client.check_status()
+            if writes:
+                await client._prefer_leader(status)
             yield client
         finally:
             await client.close()
 
-    async def check_status(self) -> None:
+    async def check_status(self) -> ServerStatus:
         """Find out which cluster this is, and whether it has damaged content."""
         status = ServerStatus.parse(await self.status())
         self.first_cluster_id = self.first_cluster_id or status.cluster_id
         if status.content.damaged_files:
             self.has_damage = True
+        return status
 
-    async def prepare_writes(self) -> None:
-        """Have files keep their owners, and use the leader, so that no other server has to forward the content."""
-        self.session.servers.prefer_leader(ServerStatus.parse(await self.status()))
-        self.session.servers.greeting = [Introduce(self.session.name or NOBODY, keeps_access=True)]
-        await self.close()
-        await self.check_status()
+    async def _prefer_leader(self, status: ServerStatus) -> None:
+        self.session.servers.prefer_leader(status)
+        if status.leader != status.id:
+            await self.close()
+            await self.check_status()
 
     async def has(self, path: bytes) -> bool:
         """Return whether a file exists now, or a folder has any files, as far as the user may know."""

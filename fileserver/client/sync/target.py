@@ -6,6 +6,7 @@ the file system refuses is reported once, and never keeps content from arriving.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import stat
@@ -15,12 +16,10 @@ from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from io import FileIO
 from typing import Final, NamedTuple
 
-import anyio
-import anyio.to_thread
-
 from fileserver.client.selection.paths import is_directory, last_of, parent_of
 from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, flush_whole
 from fileserver.client.sync.local import Directory, LocalFile, temporary_name, writer_of
+from fileserver.client.sync.threads import in_thread
 from fileserver.model.attributes.metadata import permissions_of
 from fileserver.platforms.entries import entries
 from raftnode.portable import flush
@@ -67,7 +66,7 @@ class Target:
         self._unfinished: Final[set[bytes]] = set()
         self._unlocked: Final[dict[bytes, int]] = {}
         self._unflushed: Final[set[bytes]] = set()
-        self._open_files: Final = anyio.Semaphore(_OPEN_FILES_MAX, fast_acquire=True)
+        self._open_files: Final = asyncio.Semaphore(_OPEN_FILES_MAX)
         self._group: dict[bytes, Replacement] = {}
         """By the path of the temporary file."""
         self._group_bytes = 0
@@ -114,9 +113,9 @@ class Target:
                     self._written_files += 1
                     joins_group = self._written_files > _FEW_FILES and self._is_flushed_with_top(status.st_dev)
                     if not joins_group:
-                        await anyio.to_thread.run_sync(_flush, file.fileno())
+                        await in_thread(_flush, file.fileno())
                     elif NEEDS_FSYNC_FIRST:
-                        await anyio.to_thread.run_sync(os.fsync, file.fileno())
+                        await in_thread(os.fsync, file.fileno())
         if not joins_group:
             self._publish(temporary, new)
             return
@@ -149,7 +148,7 @@ class Target:
         self._group_bytes = 0
         try:
             if group:
-                await anyio.to_thread.run_sync(self._flush_top)
+                await in_thread(self._flush_top)
         except OSError as error:
             for temporary, new in group.items():
                 self._discard(temporary)
@@ -364,7 +363,7 @@ class Target:
     async def flush(self) -> None:
         """Make all changes so far durable."""
         if self._unflushed:
-            await anyio.to_thread.run_sync(self._flush_paths, self._unflushed)
+            await in_thread(self._flush_paths, self._unflushed)
             self._unflushed.clear()
 
     def _flush_paths(self, paths: Collection[bytes]) -> None:

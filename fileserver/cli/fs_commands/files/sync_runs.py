@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import sys
@@ -14,7 +15,6 @@ from itertools import product
 from types import FrameType
 from typing import Final
 
-import anyio
 import attrs
 import click
 
@@ -25,6 +25,7 @@ from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target, refuse_remote_target
 from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, DeniedError, NotAppliedError
+from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
 from fileserver.client.sync.follow import follow, plan_patiently
@@ -201,7 +202,8 @@ class _Download:
     async def _run_command(self, command: str) -> None:
         # With --json, the command's output must not be mixed into ours.
         output = _STANDARD_ERROR if self._run.options.as_json else None
-        process = await anyio.run_process(command, stdout=output, stderr=None, check=False, env=caller_environment())
+        process = await asyncio.create_subprocess_shell(command, stdout=output, env=caller_environment())
+        await process.wait()
         if process.returncode:
             self._run.report.warn(
                 f"--exec: the command ended with status {process.returncode}. The new files are in place, "
@@ -249,7 +251,9 @@ class _Run:
 
         async def connect_and_plan(stack: AsyncExitStack) -> list[Transfer]:
             await stack.aclose()  # An earlier attempt may have left a client open.
-            return await plan(await stack.enter_async_context(Remote.connected(options)))
+            # The default event loop of Windows can't watch sockets without AnyIO, which takes long to load.
+            session = options.async_session() if sys.platform == "win32" else asyncio_session(options)
+            return await plan(await stack.enter_async_context(Remote.connected(session, writes=self._is_put)))
 
         async def main() -> tuple[Exit, str]:
             async with AsyncExitStack() as stack:
@@ -263,7 +267,7 @@ class _Run:
                 return await self._copy_all(transfers, phases)
 
         with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()):
-            status, message = anyio.run(main)
+            status, message = asyncio.run(main())
         if message:
             fail(message, status)
         if status == Exit.OK and self.report.has_lost_output:
