@@ -21,7 +21,7 @@ from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, date_of
 from fileserver.model.keeping.kept import FATE_FIELDS, NO_FATE, Fate, KeepRule, Unknown, Version, VersionKind
 from fileserver.model.names import path_of
-from fileserver.model.values import frozen
+from fileserver.model.values import frozen, mutable
 
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
 _PERCENT: Final = ord("%")
@@ -295,7 +295,7 @@ class Leader:
     """A fencing token: higher than that of every earlier leader."""
 
 
-@attrs.define
+@mutable
 class Summary:
     """What `Client.put` or `Client.get` has done, or would do in a dry run. A directory's path ends in ``/``."""
 

@@ -11,12 +11,13 @@ from typing import TypeAlias
 import attrs
 
 from fileserver.model.schema import Derived
+from fileserver.model.values import mutable
 
 Growth: TypeAlias = tuple[bytes, int, int]
 """A file's name, and how many bytes and files a change adds."""
 
 
-@attrs.define
+@mutable
 class Quota:
     """The limits for one prefix, and what is used of them."""
 

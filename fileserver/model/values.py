@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast, dataclass_transform
 
 import attrs
 
+__all__ = ["TRAILING", "declared_fields", "frozen", "mutable", "replace", "value"]
+
 T = TypeVar("T")
 
 _GENERATED: Final = (
@@ -39,14 +41,22 @@ def value(cls: type[T]) -> type[T]:
 
 
 if TYPE_CHECKING:  # Type checkers know what attrs' own decorator does.
-    from attrs import frozen as frozen  # noqa: PLC0414 - this form exports the name
+    from attrs import define as mutable
+    from attrs import frozen
 else:
 
     def frozen(cls: type[T]) -> type[T]:
         """Do what ``attrs.frozen`` does."""
-        weak = () if cls.__base__.__weakrefoffset__ else ("__weakref__",)
         define = partial(attrs.frozen, field_transformer=_trailing_last)
-        return _with_slots(cls, weak, (*_GENERATED, "__setattr__", "__delattr__"), define)
+        return _with_slots(cls, _weakref_slot(cls), (*_GENERATED, "__setattr__", "__delattr__"), define)
+
+    def mutable(cls: type[T]) -> type[T]:
+        """Do what ``attrs.define`` does."""
+        return _with_slots(cls, _weakref_slot(cls), _GENERATED, attrs.define)
+
+
+def _weakref_slot(cls: type) -> tuple[str, ...]:
+    return () if any(base.__weakrefoffset__ for base in cls.__bases__) else ("__weakref__",)
 
 
 def _trailing_last(_cls: type, fields: list[attrs.Attribute[Any]]) -> list[attrs.Attribute[Any]]:

@@ -24,11 +24,12 @@ from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import Chosen, began_permanent, lost_deadline_after, was_permanent
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions, Log
+from fileserver.model.values import mutable
 
 _PAGE_VERSIONS: Final = 1000
 
 
-@attrs.define
+@mutable
 class Removals:
     """What is known about the ends of some versions."""
 

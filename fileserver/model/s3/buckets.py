@@ -79,8 +79,9 @@ class BucketSettings:
 
     @encoded.default
     def _encode(self) -> bytes:
-        encoded = to_json(self)
-        return b"" if encoded == b"{}" else encoded
+        # Every client creates `NO_SETTINGS`, and shouldn't have to build the schema for it.
+        is_set = self.documents or self.public or self.public_files
+        return to_json(self) if is_set else b""
 
     def __bool__(self) -> bool:
         return bool(self.encoded)

@@ -1,4 +1,4 @@
-"""A class from `value` or `frozen` behaves like one from attrs, whatever is done with it first."""
+"""A class from `value`, `frozen` or `mutable` behaves like one from attrs, whatever is done with it first."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from fileserver.model import admin, answers, commands, errors, queries, quotas
 from fileserver.model.access import users
 from fileserver.model.content import blobs
 from fileserver.model.keeping.kept import Fate
-from fileserver.model.values import declared_fields, frozen, value
+from fileserver.model.values import declared_fields, frozen, mutable, value
 from fileserver.protocol import reply_parser, requests
 
-FROM_ATTRS = blobs.Blob, commands.Proposal, quotas.Quota, results.Summary, Fate
+FROM_ATTRS = blobs.Blob, commands.Proposal, Fate
 
 
 def declare(decorate: Any) -> Any:
@@ -74,7 +74,21 @@ def test_the_first_use_and_later_ones_are_as_with_attrs(ours: Any, theirs: Any, 
 def test_after_the_first_use_the_methods_are_plain_functions() -> None:
     kind = declare(value)
     kind("a")
+    assert inspect.isfunction(vars(kind)["__init__"])
+    repr(kind("a"))
     assert all(inspect.isfunction(vars(kind)[name]) for name in ("__init__", "__eq__", "__hash__"))
+
+
+@pytest.mark.parametrize("name", sorted(USES.keys() - {"hash"}))
+def test_a_mutable_class_is_as_with_attrs(name: str) -> None:
+    use = USES[name]
+    kind = declare(mutable)
+    assert use(kind) == use(kind) == use(declare(attrs.define))
+
+
+def test_a_mutable_class_has_no_hash() -> None:
+    with pytest.raises(TypeError, match="unhashable"):
+        hash(declare(mutable)("a"))
 
 
 def test_results_can_be_pickled_and_weakly_referenced() -> None:
@@ -85,7 +99,7 @@ def test_results_can_be_pickled_and_weakly_referenced() -> None:
 
 
 @pytest.mark.parametrize(
-    "module", [admin, answers, blobs, commands, errors, queries, users, reply_parser, requests, results]
+    "module", [admin, answers, blobs, commands, errors, queries, quotas, users, reply_parser, requests, results]
 )
 def test_the_types_keep_to_what_the_decorators_support(module: object) -> None:
     for kind in vars(module).values():
