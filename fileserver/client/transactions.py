@@ -130,8 +130,7 @@ class _Changes:
         from fileserver.client.guesses import targets  # noqa: PLC0415 - few calls need it
 
         await targets.refuse_own_locks(self._session, commands)
-        for command in self._transfers_to_paths:
-            await targets.refuse_existing_folder(self._session, command)
+        await targets.refuse_existing_folders(self._session, self._transfers_to_paths)
 
     async def _end(self, error: BaseException | None) -> None:
         commands, self._commands = self._commands, None

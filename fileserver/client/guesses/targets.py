@@ -12,6 +12,7 @@ from fileserver.client.arguments import folder_target_error
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, LockAsDataError, NoSuchFileError
+from fileserver.client.selection.clashes import existing
 from fileserver.model import commands
 from fileserver.model.answers import Metadata
 from fileserver.model.queries import ListFiles, Stat
@@ -54,11 +55,11 @@ async def refuse_own_locks(session: Session, changes: Iterable[commands.Command]
                     raise lock_error(name, current.version)
 
 
-async def refuse_existing_folder(session: Session, command: commands.Copy | commands.Rename) -> None:
+async def refuse_existing_folders(session: Session, transfers: Iterable[commands.Copy | commands.Rename]) -> None:
     """Raise ValueError if a target that was given as a PurePosixPath, and so has lost its slash, is a folder."""
-    folder = command.target + b"/"
-    if await _has_files(session, folder):
-        raise folder_target_error(command.name, folder)
+    sources = {each.target + b"/": each.name for each in transfers}
+    for folder in await existing(session, sources):
+        raise folder_target_error(sources[folder], folder)
 
 
 async def refuse_existing_file(session: Session, folder: bytes) -> None:
