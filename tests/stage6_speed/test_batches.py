@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection, HTTPMessage
+from pathlib import PurePosixPath
 
 import pytest
 from click.testing import CliRunner, Result
@@ -159,6 +160,24 @@ def test_many_names_still_keep_a_database_with_its_journal(server, client, side,
         fill(client, f"{top}/{side}/m", others)
     assert "SQLite" in run_fs(server, "mv", f"{top}/old/a", f"{top}/old/z", f"{top}/new/", status=3).stderr
     assert client.exists(f"{top}/old/a")
+
+
+def test_mkdir_shares_round_trips(server, client, round_trips) -> None:
+    client.write("made/7/file", "")
+    round_trips.clear()
+    result = run_fs(server, "mkdir", *(f"made/{number}" for number in range(200)), status=3)
+    assert len(round_trips) <= 15
+    assert re.findall(r"the folder (\S+) exists", result.stderr) == ["made/7/"]
+    assert len(client.list("made/")) == 200
+
+
+def test_a_transaction_checks_its_targets_together(client, round_trips) -> None:
+    names = fill(client, "paths", 200)
+    round_trips.clear()
+    with client.transaction() as transaction:
+        for name in names:
+            transaction.rename(name, PurePosixPath(f"{name}.new"))
+    assert len(round_trips) <= 10
 
 
 def test_cat_shares_round_trips(server, client, round_trips) -> None:

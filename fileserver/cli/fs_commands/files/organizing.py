@@ -23,16 +23,16 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.cli.fs_commands.json_output import print_json
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_folder, shown, with_slash
 from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
 from fileserver.client.errors import LockHeldError
-from fileserver.client.selection.clashes import find_obstacles, obstacles_among
+from fileserver.client.selection.clashes import existing, find_obstacles, obstacles_among
 from fileserver.client.selection.journals import check_within_cluster, journals_among, journals_around
 from fileserver.client.selection.nearby import Nearby, list_nearby
 from fileserver.client.session import files_in, run
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, Cas, Command, Copy, Delete, Proposal, Rename
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
@@ -179,30 +179,45 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
     """
     for folder in folders:
         refuse_local_target(cluster, (), folder)
-    exit_status = Exit.OK
-    changed = False
     with cluster.connected() as client:
         prefixes = [with_slash(_name(client, each)) for each in folders]
         selections = [_Selection(each, [each], each) for each in prefixes]
         _check_clashes(selections, _names_near_targets(client, selections, run(list_nearby(client.session, prefixes))))
+        present = {*run(existing(client.session, {*prefixes, *map(bucket_of, prefixes)}))}
+        wanted = []
+        taken = []
         for prefix in prefixes:
-            is_new = not is_folder(client, prefix)
-            if is_new and not is_folder(client, bucket_of(prefix)):
+            if bucket_of(prefix) not in present:
                 from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - as in rm
 
                 left_behind.clear_name(client, bucket_of(prefix))
-            try:
-                if is_new or may_exist:
-                    client.cas(prefix, 0, b"")  # An existing folder keeps its mode.
-                    changed = True
-            except VersionError:
-                is_new = False
-            if not is_new and not may_exist:
-                warn(f"the folder {shown(prefix.decode(), sys.stderr)} exists: add -p to accept that")
-                exit_status = Exit.CONFLICT
+            if may_exist or prefix not in present:
+                wanted.append(prefix)
+            else:
+                taken.append(prefix)
+            present.update(folders_above(prefix))
+        marked = _create_markers(client, wanted)
+    taken += marked
+    if not may_exist:
+        for prefix in taken:
+            warn(f"the folder {shown(prefix.decode(), sys.stderr)} exists: add -p to accept that")
     if as_json:
-        print_json(changed=changed)
-    sys.exit(exit_status)
+        print_json(changed=len(marked) < len(wanted))
+    sys.exit(Exit.CONFLICT if taken and not may_exist else Exit.OK)
+
+
+def _create_markers(client: Client, prefixes: Sequence[bytes]) -> list[bytes]:
+    """Create the files that stand for folders, and return those that exist already. These keep their modes."""
+    marked = []
+    for start in range(0, len(prefixes), _TRANSACTION_FILES):
+        batch = prefixes[start : start + _TRANSACTION_FILES]
+        errors = run(client.session.change_each([Cas(prefix, b"", 0) for prefix in batch]))
+        for prefix, error in zip(batch, errors, strict=True):
+            if isinstance(error, VersionError):
+                marked.append(prefix)
+            elif error is not None:
+                raise error
+    return marked
 
 
 # What the arguments stand for
