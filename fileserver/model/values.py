@@ -106,7 +106,9 @@ def _with_slots(
     members = dict(namespace)
     fields = {name: members.pop(name, attrs.NOTHING) for name in declared.__annotations__}
     members |= {name: _Pending(complete) for name in generated}
-    members["__init__"] = _Pending(add_init)
+    inherits_init = not fields and len(declared.__bases__) == 1 and "__attrs_post_init__" not in members
+    if not inherits_init:
+        members["__init__"] = _Pending(add_init)
     members["__slots__"] = (*(name for name in fields if name not in inherited), *other_slots)
     built: Any = type(declared.__name__, declared.__bases__, members)
     _FIELDS[built] = inherited | fields
