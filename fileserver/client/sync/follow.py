@@ -18,7 +18,8 @@ from fileserver.client.sync.losses import ClusterReplacedError
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Transfer
 from fileserver.client.watches.grace import GracePeriod
-from fileserver.client.watches.watch import AsyncWatch
+from fileserver.client.watches.watch import AsyncWatch, Watcher
+from fileserver.model.names import name_of
 
 _QUIET_SECONDS: Final = 0.1
 """Changes belong to one group until there is such a pause,"""
@@ -81,9 +82,10 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
 
 
 async def _begin_watch(transfer: Transfer) -> AsyncWatch | None:
-    """Return a watch; None if the cluster keeps no history, and has to be polled."""
+    """Return a watch without content; None if the cluster keeps no history, and has to be polled."""
+    watcher = Watcher(transfer.client.session, name_of(transfer.prefix), None, with_content=False)
     try:
-        return await transfer.client.track(transfer.prefix).__aenter__()
+        return await AsyncWatch(watcher).__aenter__()
     except BadRequestError:
         return None
 

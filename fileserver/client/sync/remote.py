@@ -18,7 +18,6 @@ from fileserver.client.selection.clashes import existing
 from fileserver.client.selection.paths import is_directory
 from fileserver.client.session import Session
 from fileserver.client.sync.checksums import Checksum, checksum_in
-from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.attributes.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
 from fileserver.model.commands import Check, Proposal
 from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name
@@ -50,7 +49,7 @@ class RemoteFile(NamedTuple):
 
 
 class Remote(Operations):
-    """A client with the listings and watches that transfers need."""
+    """A client with the requests that transfers need."""
 
     has_damage = False
     """Whether a server has found damaged content, and hasn't been able to repair it."""
@@ -123,10 +122,6 @@ class Remote(Operations):
             return False
         ends = {change.name: change.version for change in changes if change.what in ("delete", "expire")}
         return all(ends.get(name, 0) > version for name, version in versions.items())
-
-    def track(self, prefix: bytes) -> AsyncWatch:
-        """Watch a file or folder without receiving content. After a ``reset`` the watch has to be replaced."""
-        return AsyncWatch(Watcher(self.session, name_of(prefix), None, with_content=False))
 
 
 def remote_file(name: Name, file: File) -> RemoteFile:

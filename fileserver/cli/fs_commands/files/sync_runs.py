@@ -28,7 +28,6 @@ from fileserver.client import ClientError, DeniedError, NotAppliedError
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
-from fileserver.client.sync.follow import follow, plan_patiently
 from fileserver.client.sync.get import Get
 from fileserver.client.sync.put import Put
 from fileserver.client.sync.remote import Remote
@@ -142,6 +141,7 @@ class _Download:
 
     async def _follow(self, cluster: ClusterAccess) -> None:
         from fileserver.cli.fs_commands import watchdog  # noqa: PLC0415 - few commands need it
+        from fileserver.client.sync.follow import follow  # noqa: PLC0415 - it loads the watches
 
         def stop(message: str) -> None:
             try:
@@ -259,6 +259,8 @@ class _Run:
             async with AsyncExitStack() as stack:
                 try:
                     if self.options.follows:
+                        from fileserver.client.sync.follow import plan_patiently  # noqa: PLC0415 - it loads the watches
+
                         transfers = await plan_patiently(lambda: connect_and_plan(stack), self.report)
                     else:
                         transfers = await connect_and_plan(stack)
