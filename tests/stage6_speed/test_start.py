@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import get_type_hints
 
 import pytest
@@ -50,27 +50,36 @@ def server() -> Iterator[Address]:
         yield address
 
 
-def check(code: str, arguments: list[str], environment: dict[str, str], modules_max: int) -> None:
+def check(
+    code: str,
+    arguments: list[str],
+    environment: dict[str, str],
+    modules_max: int,
+    *,
+    needed: Collection[str] = (),
+    classes_max: int = 21,
+    patterns_max: int = 24,
+) -> None:
     command = [sys.executable, "-c", COUNTING + code, *arguments]
     done = subprocess.run(command, env=os.environ | environment, capture_output=True, check=True, timeout=120)
-    counts, modules = json.loads(done.stderr)
-    assert SLOW.intersection(modules) == set()
+    counts, modules = json.loads(done.stderr.splitlines()[-1])
+    assert SLOW.intersection(modules) <= {*needed}
     packages = {each.rpartition(".")[0] for each in modules}  # Grouping modules into folders loads no more code.
     ours = sorted(each for each in {*modules} - packages if each.partition(".")[0] in OURS)
     assert len(ours) <= modules_max, " ".join(ours)
-    assert 0 < counts["classes"] <= 25, "attrs has generated the methods of too many classes"
-    assert 0 < counts["patterns"] <= 30, "too many regular expressions were compiled"
+    assert 0 < counts["classes"] <= classes_max, "attrs has generated the methods of too many classes"
+    assert 0 < counts["patterns"] <= patterns_max, "too many regular expressions were compiled"
 
 
 @pytest.mark.parametrize(
     ("line", "modules_max"),
     [
         ("read kept", 92),
-        ("write new content", 92),
-        ("cas first 0 content", 92),
-        ("delete doomed", 92),
-        ("stat kept", 95),
-        ("list", 95),
+        ("write new content", 94),
+        ("cas first 0 content", 94),
+        ("delete doomed", 94),
+        ("stat kept", 96),
+        ("list", 96),
     ],
 )
 def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, monkeypatch):
@@ -80,8 +89,29 @@ def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, m
     check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(server)}, modules_max)
 
 
+@pytest.mark.parametrize("line", ["put {} tree/", "get kept {}/copy"])
+def test_a_transfer_loads_little(server, line, tmp_path):
+    (tmp_path / "file").write_text("content")
+    arguments = ["fs", *(each.format(tmp_path) for each in line.split())]
+    environment = {"QUINTET_SERVERS": str(server)}
+    check(FS, arguments, environment, 143, needed={"asyncio", "logging", "ssl"}, classes_max=28, patterns_max=34)
+
+
+def test_a_put_to_the_leader_connects_once(server, tmp_path):
+    (tmp_path / "file").write_text("content")
+    code = "import sys; sys.addaudithook(lambda event, _: event == 'socket.connect' and print('connecting'))"
+    command = [sys.executable, "-c", f"{code}; {FS}", "fs", "--servers", str(server), "put", tmp_path / "file"]
+    assert subprocess.check_output(command, text=True, timeout=120).count("connecting") == 1
+
+
+def test_tls_loads_no_more_than_it_needs() -> None:
+    code = "import sys, fileserver.client.drivers.encryption; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120).split()
+    assert SLOW.intersection(modules) == {"ssl"}
+
+
 def test_the_help_loads_no_commands() -> None:
-    check(FS, ["fs", "--help"], {}, 92)
+    check(FS, ["fs", "--help"], {}, 90)
 
 
 @pytest.mark.linux("commands that other platforms refuse")
