@@ -22,7 +22,7 @@ class AbortedAt:
 
 
 # A program that meets no error needn't compile these.
-_match_error: Final = partial(
+_match_error: Final[Callable[[bytes], re.Match[bytes] | None]] = partial(
     re.fullmatch,
     rb"""ERR_(?:
         (?P<not_found>FILE_NOT_FOUND|VERSION[ ](?P<current>\d{1,20}))(?:[ ](?P<name>[^ ]+))?

@@ -156,7 +156,7 @@ def _remote(path: AnyName) -> bytes:
 
 async def _run_as_task(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Cancel a job only once, as asyncio's code expects. AnyIO would also cancel each step of its cleanup."""
-    task = asyncio.ensure_future(method(*arguments))
+    task: asyncio.Future[Summary] = asyncio.ensure_future(method(*arguments))
     try:
         return await asyncio.shield(task)
     finally:
