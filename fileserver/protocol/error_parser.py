@@ -22,18 +22,14 @@ class AbortedAt:
 
 
 # A program that meets no error needn't compile these.
-_match_error: Final[Callable[[bytes], re.Match[bytes] | None]] = partial(
-    re.fullmatch,
-    rb"""ERR_(?:
+_ERROR: Final = rb"""ERR_(?:
         (?P<not_found>FILE_NOT_FOUND|VERSION[ ](?P<current>\d{1,20}))(?:[ ](?P<name>[^ ]+))?
         | GONE[ ](?P<oldest>\d{1,20})
         | REDIRECT[ ](?P<address>.+)
         | BUSY[ ]\d{1,20}[ ](?P<last_sent>\d{1,20})
         | (?P<word>CMD_ERR|DENIED|BUSY[ ](?P<seconds>\d{1,20})|INTERNAL(?:[ ]not[ ]applied:|[ ]outcome[ ]unknown:)?)
           (?:[ ](?P<text>.*))?
-    )""",
-    flags=re.VERBOSE,
-)
+    )"""
 _match_waited: Final = partial(re.fullmatch, r"(.*) \(waited ([1-9][0-9]*(?:\.[0-9]+)?|0\.[0-9]+) s\)")
 _is_number: Final = partial(re.fullmatch, r"0|[1-9][0-9]{0,19}")
 
@@ -59,7 +55,7 @@ def _templates() -> list[tuple[Reason, Callable[[str], re.Match[str] | None]]]:
 
 def parse_error(line: bytes) -> Error | AbortedAt | None:
     """Return the error in a line without its line end; None if it isn't one."""
-    match = _match_error(line)
+    match = re.fullmatch(_ERROR, line, re.VERBOSE)
     if match is None:
         return None
     if match["oldest"]:

@@ -156,7 +156,7 @@ def _remote(path: AnyName) -> bytes:
 
 async def _run_as_task(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Cancel a job only once, as asyncio's code expects. AnyIO would also cancel each step of its cleanup."""
-    task: asyncio.Future[Summary] = asyncio.ensure_future(method(*arguments))
+    task = asyncio.ensure_future(method(*arguments))
     try:
         return await asyncio.shield(task)
     finally:
@@ -168,13 +168,15 @@ async def _run_as_task(method: Callable[..., Awaitable[Summary]], *arguments: ob
 def run_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Run a method of a `Job`, and wait for it. ^C cancels it, and waits until it has cleaned up."""
     with start_blocking_portal() as portal:
-        return portal.call(_run_as_task, method, *arguments)
+        return portal.call(partial(_run_as_task, method, *arguments))
 
 
 async def await_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Like `run_in_thread`, for a task, which can be cancelled."""
     with ExitStack() as thread:
-        future = thread.enter_context(start_blocking_portal()).start_task_soon(_run_as_task, method, *arguments)
+        future = thread.enter_context(start_blocking_portal()).start_task_soon(
+            partial(_run_as_task, method, *arguments)
+        )
         try:
             return await anyio.to_thread.run_sync(future.result, abandon_on_cancel=True)
         finally:
