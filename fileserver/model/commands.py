@@ -366,6 +366,14 @@ class SetLifecycle:
     """As :func:`fileserver.model.keeping.lifecycle.encode_lifecycle` returns them."""
 
 
+@command(175, "lifecycle", since=11, needs_memory=False, needs_disk=False, event="lifecycle set")
+class ReplaceLifecycle(SetLifecycle):
+    """Replace the lifecycle rules of a bucket, unless somebody has changed them."""
+
+    if_checksum: int = ANY_VERSION
+    """The ``lifecycle_checksum`` of the present rules. Another one causes `WrongVersion`."""
+
+
 @command(43, "revert", since=3)
 class Revert:
     """Give a file the content and attributes of a kept version. Its expiry stays. The result is its new version."""
@@ -1074,6 +1082,7 @@ Command: TypeAlias = (
     | SetLocks
     | SetRule
     | SetLifecycle
+    | ReplaceLifecycle
     | SetBucket
     | SetTags
     | RevertAll

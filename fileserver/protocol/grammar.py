@@ -107,6 +107,10 @@ def _names_version(values: Mapping[str, Any]) -> bool:
     return "if_version" in values
 
 
+def _names_checksum(values: Mapping[str, Any]) -> bool:
+    return "if_checksum" in values
+
+
 def _names_origin(values: Mapping[str, Any]) -> bool:
     return "origin" in values
 
@@ -361,8 +365,9 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
 
     Syntax("keep <state> <microseconds> <versions> [<prefix>]", commands.SetRule,
         state=RULE_STATE, age_us=LIMIT_OR_SAME, versions=LIMIT_OR_SAME, name=NAME, defaults={"name": b""}, once=True),
-    Syntax("lifecycle <bucket> <numbytes>", commands.SetLifecycle,
-        name=NAME, content=NUMBYTES, content_bytes_max=LIFECYCLE_BYTES_MAX, once=True),
+    Syntax("lifecycle <bucket> <numbytes> [<checksum>]", commands.SetLifecycle,
+        name=NAME, content=NUMBYTES, if_checksum=VERSION, content_bytes_max=LIFECYCLE_BYTES_MAX, once=True,
+        extension=Extension(commands.ReplaceLifecycle, _names_checksum)),
     Syntax("rules [<prefix>]", queries.ListRules, prefix=WORD, fixed={"with_protection": False}),
     Syntax("rules-and-locks [<prefix>]", queries.ListRules, prefix=WORD, fixed={"with_protection": True}),
     Syntax("preview-keep <state> <microseconds> <versions> [<prefix>]", queries.PreviewRule,

@@ -7,6 +7,7 @@ due by their dates, because S3 announces the date of an expiry. Versions and tom
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -109,6 +110,11 @@ def first_abort(rules: Iterable[LifecycleRule], key: bytes, began_us: int) -> Du
 def encode_lifecycle(rules: Iterable[LifecycleRule]) -> bytes:
     """Return a line for each rule."""
     return b"".join(to_json(rule) + b"\n" for rule in rules)
+
+
+def lifecycle_checksum(rules: Iterable[LifecycleRule]) -> int:
+    """Return what a change has to name, so that it doesn't undo a concurrent one; 0 if there are no rules."""
+    return zlib.crc32(encode_lifecycle(rules))
 
 
 def text_bytes(lifecycles: Mapping[Name, Sequence[LifecycleRule]]) -> int:

@@ -17,7 +17,7 @@ from fileserver.model.keeping.kept import (
     Protection,
     RetentionMode,
 )
-from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
+from fileserver.model.keeping.lifecycle import lifecycle_checksum, parse_lifecycle, text_bytes
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import (
@@ -99,6 +99,12 @@ def set_lifecycle(command: commands.SetLifecycle, changes: Changes) -> None:
     lifecycles = state.kept.rules.lifecycles
     if not is_bucket(bucket) or not isinstance(command.content, bytes):  # A rope would be too long.
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
+    if isinstance(command, commands.ReplaceLifecycle):
+        old = lifecycles.get(bucket, ())
+        changes.meter.charge(_STEPS_PER_ROW * len(old))
+        checksum = lifecycle_checksum(old)
+        if command.if_checksum not in (commands.ANY_VERSION, checksum):
+            raise Refused(WrongVersion(checksum))
     try:
         rules = parse_lifecycle(command.content, state.cluster_version)
     except ValueError as error:

@@ -87,6 +87,8 @@ def requests(draw: st.DrawFn, syntax: Syntax) -> Request:
         return put_of(Write(**values | {"name": b"bucket/" + values["name"]}), once)
     if syntax.kind is commands.Touch and count == syntax.required:
         del values["if_version"]
+    if syntax.kind is commands.SetLifecycle and count == syntax.required:
+        del values["if_checksum"]
     if values.get("origin") == b"":
         del values["origin"]
     kind = syntax.kind

@@ -26,6 +26,7 @@ from fileserver.model.commands import (
     Purge,
     RemoveDue,
     RemoveDueVersions,
+    ReplaceLifecycle,
     Revert,
     RevertAll,
     SetAttributes,
@@ -40,7 +41,7 @@ from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KE
 from fileserver.model.files import FOLDER, VERSION_MAX, File
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
-from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, lifecycle_checksum
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
@@ -275,6 +276,16 @@ def test_limits_stay_unless_they_are_given_or_the_rule_has_ended(store):
 def test_what_is_refused(store, command, reason, monkeypatch):
     monkeypatch.setattr("fileserver.store.commands.kept_handlers.RULES_MAX", 1)
     assert run(store, propose(command))[0].reason is reason
+
+
+def test_lifecycle_rules_are_replaced_only_if_they_have_the_checksum(store):
+    theirs, mine = (LifecycleRule("theirs", abort_days=1),), (LifecycleRule("mine", days=9),)
+    run(store, propose(SetLifecycle(b"s/", encode_lifecycle(theirs))))
+    late = ReplaceLifecycle(b"s/", encode_lifecycle(mine), lifecycle_checksum(()))
+    assert run(store, propose(late)) == [WrongVersion(lifecycle_checksum(theirs))]
+    assert store.kept.rules.lifecycles[b"s/"] == theirs
+    run(store, propose(ReplaceLifecycle(b"s/", encode_lifecycle(mine), lifecycle_checksum(theirs))))
+    assert store.kept.rules.lifecycles[b"s/"] == mine
 
 
 def test_a_writer_can_destroy_nothing(store):

@@ -61,6 +61,7 @@ from fileserver.model.commands import (
     RemoveUser,
     Rename,
     RenameAll,
+    ReplaceLifecycle,
     ReplaceSecret,
     ReserveServerId,
     RestrictMembers,
@@ -238,6 +239,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (_KEEP, *[write(b"a")] * 2, *map(propose, (SetRule(b"", 1, 0, 1), RemoveDueVersions(b"a 1\na 5\n")))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
+    (*[propose(ReplaceLifecycle(b"d/", b'{"id":"x","days":1}', 0))] * 2,),
     (
         propose(SetBucket(b"d/", 0, b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}')),
         propose(SetBucket(b"d/", -1, b"")),

@@ -2,6 +2,7 @@
 
 import gzip
 import json
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 import pytest
@@ -137,6 +138,19 @@ def test_an_expiry_replaces_only_the_rules_that_were_seen(site, bucket):
         assert site.ask("PATCH", f"/buckets/{bucket}?expiry_days={days}", **unset).status == 412
     assert site.s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Expiration"] == {"Days": 30}
     assert site.ask("PATCH", f"/buckets/{bucket}?quota_bytes=1", **unset).status == 400
+
+
+def test_only_one_of_several_simultaneous_expiries_is_set(site, bucket):
+    unset = condition_for(site, bucket, "lifecycle")
+    with ThreadPoolExecutor(8) as pool:
+        sent = {
+            days: pool.submit(site.ask, "PATCH", f"/buckets/{bucket}?expiry_days={days}", **unset)
+            for days in range(1, 9)
+        }
+    statuses = {days: future.result().status for days, future in sent.items()}
+    assert sorted(statuses.values()) == [204, *[412] * 7]
+    (rule,) = site.s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+    assert statuses[rule["Expiration"]["Days"]] == 204
 
 
 def test_a_public_access_block_is_respected(site, bucket):

@@ -12,13 +12,15 @@ from datetime import UTC, datetime
 from typing import Final
 from xml.etree.ElementTree import Element
 
+from fileserver.client.errors import VersionError
+from fileserver.client.session import status_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.subresources.bucket_settings import etag_of
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.commands import SetLifecycle
+from fileserver.model.commands import ReplaceLifecycle, SetLifecycle
 from fileserver.model.files import MICROSECONDS, PATH_BYTES_MAX, VERSION_MAX
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.keeping.lifecycle import (
@@ -27,8 +29,10 @@ from fileserver.model.keeping.lifecycle import (
     LIFECYCLE_RULES_MAX,
     LifecycleRule,
     encode_lifecycle,
+    lifecycle_checksum,
 )
-from fileserver.model.queries import MayWrite
+from fileserver.model.queries import GetStatus, MayWrite
+from fileserver.model.versions import CONDITIONAL_LIFECYCLES_SINCE
 
 _ROOT: Final = "LifecycleConfiguration"
 _ABOVE: Final = "ObjectSizeGreaterThan"
@@ -47,6 +51,7 @@ _UNSUPPORTED: Final = {
         f"Old versions expire only through {_NONCURRENT}, not through MinIO's extensions",
     ),
 }
+_CHANGED_MEANWHILE: Final = "Somebody has changed the bucket's expiry in the meantime. Cancel, and open it again."
 _NEWER_MAX: Final = 100
 _MINIMUM_HEADER: Final = "x-amz-transition-default-minimum-object-size"
 _MINIMUMS: Final = ("all_storage_classes_128K", "varies_by_storage_class")
@@ -118,10 +123,21 @@ async def set_expiry(call: S3Call, days: int, if_etag: str | None) -> None:
     rules = [rule._replace(days=days)] if days else []
     if rules != [*old]:  # A repeated request finds its own result.
         if if_etag not in (None, lifecycle_etag(old)):
-            why = "Somebody has changed the bucket's expiry in the meantime. Cancel, and open it again."
-            raise S3Error("PreconditionFailed", why)
-        await call.sender.upstream.change(SetLifecycle(call.target.marker, encode_lifecycle(rules)))
+            raise S3Error("PreconditionFailed", _CHANGED_MEANWHILE)
+        await _replace(call, old, rules)
     await call.keep_bucket()  # The rule may delete all of its files.
+
+
+async def _replace(call: S3Call, old: Sequence[LifecycleRule], new: Sequence[LifecycleRule]) -> None:
+    """Set a bucket's rules if it still has the old ones. Raises S3Error."""
+    upstream = call.sender.upstream
+    command = SetLifecycle(call.target.marker, encode_lifecycle(new))
+    if status_in(await upstream.call(GetStatus())).cluster_version >= CONDITIONAL_LIFECYCLES_SINCE:
+        command = ReplaceLifecycle(command.name, command.content, lifecycle_checksum(old))
+    try:
+        await upstream.change(command)
+    except VersionError:
+        raise S3Error("PreconditionFailed", _CHANGED_MEANWHILE) from None
 
 
 # Parsing
