@@ -29,8 +29,9 @@ _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
 _COLLECTED_BYTES: Final = 64 * 1024
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
 """A separator on Windows, the end of a string in C, and the colon of a drive."""
-_FALSE_ESCAPE: Final = re.compile(rb"(?i)%(?=(25)*(00|2E|5C))|(?<=^[A-Z])%(?=(25)*3A)|(?<![^/])%(?=(25)*2F(?![^/]))")
+_FALSE_ESCAPE: Final = re.compile(rb"(?i)%(?=(25)*(00|5C))|(?<=^[A-Z])%(?=(25)*3A)|(?<![^/])%(?=(25)*2F(?![^/]))")
 """A percent sign that could be taken for one of `_safe_path`. Others stay, so that most paths are unchanged."""
+_ESCAPED_DOT: Final = re.compile(rb"(?i)%(25)*2E")
 _is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullmatch
 """Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
 
@@ -112,4 +113,11 @@ def _safe_path(path: bytes) -> bytes:
     """
     path = _FALSE_ESCAPE.sub(b"%25", path)
     segments = _UNSAFE_BYTE.sub(lambda match: b"%%%02X" % ord(match[0]), path).split(b"/")
-    return b"/".join(each.replace(b".", b"%2E") if _is_only_dots(each) else each or b"%2F" for each in segments)
+    return b"/".join(map(_safe_segment, segments))
+
+
+def _safe_segment(segment: bytes) -> bytes:
+    """Escape an empty segment, ``.`` and ``..``, and any other that could be taken for escaped dots."""
+    if _is_only_dots(_ESCAPED_DOT.sub(b".", segment)):
+        return segment.replace(b"%", b"%25").replace(b".", b"%2E")
+    return segment or b"%2F"
