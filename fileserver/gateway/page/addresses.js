@@ -15,6 +15,11 @@ export function fileAddress(path, tab = "") {
   return `#/file/${readable(path)}${tab && `?${tab}`}`;
 }
 
+/** Return the address of a file's history, with one version chosen. */
+export function versionAddress(path, version) {
+  return fileAddress(path, `history=${version}`);
+}
+
 /** Return the address of a folder's deleted files, or of its state at a version or date. */
 export function pastAddress(folder, at = "") {
   return `#/past/${readable(folder)}${at === "" ? "" : `?${at}`}`;

@@ -5,7 +5,7 @@ import { plural } from "./parts/format.js";
 const UNREACHABLE = {
   level: "bad",
   title: "The cluster can't be reached",
-  detail: "No server answers, or too few are up. The page keeps trying.",
+  detail: "No server answers, or too few are up. The page reconnects when they are back.",
   leader: null,
   isOutage: true,
 };

@@ -44,7 +44,7 @@ const history = new History(servers);
 const files = new Files(servers, settings);
 const kept = new Kept(servers, files);
 const buckets = new Buckets(servers, files);
-const uploads = new Uploads(servers, cluster, files);
+const uploads = new Uploads(servers, cluster, files, kept);
 const users = new Users(servers);
 
 /** What every view gets. */
@@ -127,6 +127,7 @@ login.addEventListener("switch", restart);
 login.addEventListener("suspend", suspend);
 login.addEventListener("resume", resume);
 login.addEventListener("end", forgetUser);
+rights.addEventListener("change", () => history.problem && history.start());
 rights.addEventListener("narrow", dropForbidden);
 route();
 cluster.start();

@@ -447,3 +447,13 @@ def test_a_bucket_is_created_and_deleted_although_the_responses_are_lost(page, s
     button(page, "Delete this bucket").click()
     button(page.get_by_role("dialog"), "Delete").click()
     expect(page.get_by_text("Deleted the bucket lossy")).to_be_visible()
+
+
+def test_versioning_cannot_be_turned_off_under_object_lock(page, s3):
+    s3.create_bucket(Bucket="worm", ObjectLockEnabledForBucket=True)
+    page.goto("/#/bucket/worm/")
+    button(page, "Change versioning").click()
+    expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Cancel", "Save"])
+    page.get_by_label("Versions of each file").fill("3")
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("keeps every version")

@@ -113,6 +113,7 @@ def test_restoring_a_version_leaves_the_deadline_alone(page: Page, client: Clien
     client.write("reverted", "one")
     client.write("reverted", "two", expires_in_seconds=5000)
     restore_oldest_version(page, "reverted")
+    press(page, "Revert")
     expect_notice(page, "is as it was")
     assert ttl(web, "reverted") > 4000
 

@@ -104,10 +104,10 @@ def test_every_path_is_reached_by_clicking(cluster: ProcessCluster, visit: Visit
         expect(page.get_by_label("Content", exact=True)).to_have_js_property("textContent", f"odd/{path}")
     page.goto(page.url.partition("#")[0] + "#/file/odd/../up")
     button(page, "Rename").click()
-    page.get_by_label("New name").fill("./a%20b c")
+    page.get_by_label("New name").fill("a%20b c")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="a%20b c")).to_be_visible()
-    assert tree(cluster, "odd/../") == {"./a%20b c": "odd/../up"}
+    assert tree(cluster, "odd/../") == {"a%20b c": "odd/../up"}
 
 
 @pytest.mark.slow
@@ -331,9 +331,10 @@ def test_restores_content_that_is_older_than_the_history(browser: Browser, forge
         expect(page.locator("del")).to_have_text("ancient")
         page.get_by_role("button", name="Before that").click()
         button(page, "Revert to this version").click()
+        button(page, "Revert").click()
         expect(page.get_by_role("list", name="Versions").get_by_role("listitem")).to_have_count(3)
         button(page, "Undo a deletion").click()
-        button(page, "Undo").click()
+        button(page.get_by_role("dialog"), "Undo").click()
         expect(names(page)).to_have_text(["deleted", "replaced"])
         assert client.read("old/replaced").content == b"ancient\n"
         assert client.read("old/deleted").content == b"also ancient\n"
@@ -371,4 +372,5 @@ def test_a_private_file_stays_private(cluster: ProcessCluster, visit: Visit) -> 
         page = visit(f"#/file/{name}?history")
         page.get_by_role("list", name="Versions").get_by_role("button").last.click()
         button(page, "Revert to this version").click()
+        button(page, "Revert").click()
         assert attributes_after_the_next_write() == {**private, "mtime": "1"}

@@ -70,3 +70,19 @@ def test_overlapping_changes_are_marked(page: Page) -> None:
     (merged,) = call(page, "merge", [["1\n2\n3", "1\nmine\n3", "1\ntheirs\n3", "version 7 by ben"]])
     marked = "1\n<<<<<<< yours\nmine\n=======\ntheirs\n>>>>>>> version 7 by ben\n3"
     assert merged == {"text": marked, "conflicts": 1}
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("a\nb|c\n", "new\nlines\na\nb|c\n"),
+        ("gone\na\nbc|", "a\nbc|\nadded"),
+        ("|a\n", "above\n|a\n"),
+        ("a\nlong li|ne\nz", "0\na\nshort|\nz"),
+        ("a\ngo|ne", "a|"),
+        ("|", "|a\nb\n"),
+    ],
+)
+def test_the_caret_stays_in_its_line(page: Page, old: str, new: str) -> None:
+    arguments = [old.replace("|", ""), new.replace("|", ""), old.index("|")]
+    assert call(page, "followPosition", [arguments]) == [new.index("|")]

@@ -94,6 +94,8 @@ def test_uploading_searching_and_restoring(window, cluster, client, tmp_path):
     window.expect("a mistake")
     window.send("ElementClick", id=window.find("[aria-label=Versions] li:nth-child(2) button"))
     window.click("Revert to this version")
+    window.expect("this may be final")
+    window.click("Revert")
     until(lambda: client.read(stored.name).content == upload.read_bytes(), window.text)
 
 

@@ -16,7 +16,7 @@ def test_every_view_reports_an_outage_until_it_ends(browser):
             client.write("notes/today", "call the bank")
         banner, connection = page.get_by_role("status", name="State of the cluster"), page.locator("#connection")
         page.goto(f"{cluster.url()}/#/files/nothing/")
-        expect(page.get_by_text("This bucket is empty")).to_be_visible()
+        expect(page.get_by_text("There is no such bucket")).to_be_visible()
         expect(connection).to_have_text("Connected to server 1")
 
         cluster.kill(3)
@@ -37,7 +37,7 @@ def test_every_view_reports_an_outage_until_it_ends(browser):
                 "No changes",
                 "No deleted files",
                 "no users",
-                "no such file",
+                "no such",
             ):
                 expect(page.get_by_role("main")).not_to_contain_text(claim)
 

@@ -274,7 +274,9 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: ProcessCluster,
     versions.nth(1).click()
     expect(versions.nth(1)).to_be_focused()
     page.get_by_role("button", name="Revert to this version").click()
+    page.get_by_role("dialog").get_by_role("button", name="Revert").click()
     expect(versions).to_have_count(3)
+    page.locator("#notices").get_by_role("button", name="Close").click()
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
     page.get_by_role("button", name="Delete", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import button, choose, sign_in
+from tests.support.browser import button, choose, manage, sign_in
 
 
 @pytest.fixture(scope="module")
@@ -134,3 +134,37 @@ def test_only_the_deletions_of_writable_files_are_offered(browser, server, opera
         button(page.get_by_role("dialog"), "Undo").click()
         expect(page.locator("#notices")).to_have_text("Undid the deletion of 2 files")
     assert [each.path for each in operator.list(folder)] == [f"{folder}own/a", f"{folder}own/b"]
+
+
+def test_a_buckets_admin_is_offered_only_what_they_can_grant(browser, server, operator):
+    operator.users.add("viewer", read=["photos/"])
+    token = operator.users.add("curator", admin=["photos/"], read=["other/"])
+    with signed_in(browser, server, "curator", token) as page:
+        page.goto("/#/bucket/photos/")
+        manage(page, "viewer", "Permissions")
+        button(page, "Add a permission").click()
+        place = page.get_by_label("Bucket or folder").last
+        place.click()
+        expect(page.get_by_role("listbox").get_by_role("option")).to_have_text(["photos/"])
+        place.fill("All files")
+        button(page, "Save").click()
+        expect(page.get_by_role("alert")).to_contain_text("only grant access within photos/")
+
+
+def test_a_forbidden_folder_is_asked_for_again_only_when_the_rights_change(browser, server, operator):
+    token = operator.users.add("guest", read=["photos/"])
+    with browser.new_page(base_url=server.url()) as page:
+        page.clock.install()
+        page.goto("/#/files/photos/")
+        sign_in(page, "guest", token)
+        expect(page.get_by_role("link", name="cat")).to_be_visible()
+        page.goto("/#/files/other/")
+        expect(page.get_by_role("heading", name="The files can't be listed")).to_be_visible()
+        expect(button(page, "History")).to_have_count(0)
+        listings = []
+        page.on("request", lambda request: "prefix=other" in request.url and listings.append(request.url))
+        with page.expect_response("**/rights"):
+            page.clock.run_for(4000)
+        assert listings == []
+        operator.users.change("guest", read=["photos/", "other/"])
+        expect(page.get_by_role("link", name="a", exact=True)).to_be_visible()

@@ -234,12 +234,18 @@ def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operato
 
 
 def test_admins_are_asked_before_they_lock_themselves_out(page, operator):
-    manage(page, "root", "Remove")
-    button(page.get_by_role("dialog", name="Remove your own user?"), "Remove").click()
-    expect(page.get_by_role("alert")).to_contain_text("admin")
-    assert names(operator) == ["root"]
+    button(page, "Manage root").click()
+    expect(page.get_by_role("menuitem")).to_have_text(["Permissions", "New S3 key", "New token"])
+    page.get_by_role("menuitem", name="Permissions").click()
+    page.get_by_label("Access").select_option("read")
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("the only admin")
+    button(page, "Cancel").click()
 
     operator.users.add("second", admin=[""])
+    expect(row(page, "second")).to_be_visible()
+    manage(page, "root", "Remove")
+    button(page.get_by_role("dialog", name="Remove your own user?"), "Cancel").click()
     manage(page, "root", "Permissions")
     page.get_by_label("Access").select_option("read")
     button(page, "Save").click()

@@ -1,5 +1,6 @@
 /** The view for admins: the users, the busiest clients and folders, the locks, what is public, and the quotas. */
 
+import { isDenial } from "../connection/servers.js";
 import { shownPath, starred } from "../files/paths.js";
 import { element, setText } from "../parts/elements.js";
 import { count, rate, size } from "../parts/format.js";
@@ -36,7 +37,7 @@ export class AdminView {
       Locks: (each) => count(each.locks),
     }),
     locks: new Table("Locks", "No client holds a lock. Protection is shown on each file, under Buckets.", {
-      File: (each) => each.path,
+      File: (each) => shownPath(each.path),
       User: who,
       Address: (each) => each.address || "–",
       Lock: (each) => each.mode,
@@ -44,7 +45,7 @@ export class AdminView {
       "Lease ends in": (each) => `${Math.round(each.expires_in)} s`,
     }),
     folders: new Table("Busiest folders", "No file has been used in the last ten seconds.", {
-      Folder: (each) => each.folder || "(top level)",
+      Folder: (each) => shownPath(each.folder) || "(top level)",
       "Requests/s": (each) => rate(each.requests_per_second),
     }),
     public: new Table("Public prefixes", "No bucket's policy makes files public.", {
@@ -84,9 +85,9 @@ export class AdminView {
         if (!document.hidden) settings = await this.#load(signal);
       } catch (error) {
         this.#say(error.message);
-        if ([401, 403].includes(error.status)) {
+        if (isDenial(error)) {
           for (const section of this.#sections) section.hidden = true;
-          return; // Asking again would only fill the audit log.
+          return;
         }
       }
       await new Promise((resolve) => setTimeout(resolve, AGAIN_MS + AGAIN_MS_PER_SETTING * settings));

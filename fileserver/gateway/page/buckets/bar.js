@@ -14,6 +14,7 @@ export class BucketBar {
   #page;
   /** Null while the list shows neither the top level nor a bucket. */
   #folder = null;
+  #isMissing = false;
   #hint = element("span", { class: "hint" });
   #badges = badgeList();
   #link = element("a", { class: "button" }, icon("settings"), "Settings");
@@ -40,8 +41,9 @@ export class BucketBar {
     signal.addEventListener("abort", () => clearInterval(timer));
   }
 
-  /** Show the bar if a folder is a bucket. Keep the `settings` current there, and at the top level. */
-  show(folder) {
+  /** Show the bar if a folder is a bucket that exists. Keep the `settings` current there, and at the top level. */
+  show(folder, isMissing) {
+    this.#isMissing = isMissing;
     const shown = folder === "" || isBucket(folder ?? "") ? folder : null;
     if (shown !== this.#folder) {
       this.#folder = shown;
@@ -58,7 +60,7 @@ export class BucketBar {
 
   #render() {
     const bucket = this.#folder;
-    this.element.hidden = !bucket || !this.settings.isKnown;
+    this.element.hidden = !bucket || this.#isMissing || !this.settings.isKnown;
     if (this.element.hidden) return;
     const badges = this.settings.badgesOf(bucket);
     const isPlain = badges.length === 0 && this.settings.covers(bucket);

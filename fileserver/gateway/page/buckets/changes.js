@@ -65,8 +65,8 @@ export async function changeQuota(page, bucket, { quota, versioned }) {
   const oldBytes = quota?.prefix === bucket ? quota.bytes_max : null;
   const units = Object.keys(UNITS);
   const unit = element("select", { "aria-label": "Unit" }, units.map((each) => element("option", {}, each)));
-  unit.value = oldBytes ? units.find((each) => oldBytes % UNITS[each] === 0) : "GB";
-  const value = oldBytes && oldBytes / UNITS[unit.value];
+  const [value, oldUnit] = oldBytes ? asTyped(oldBytes) : [null, "GB"];
+  unit.value = oldUnit;
   const amount = numberField("quota", value, { autofocus: true });
   const bytes = () => Math.round(numberIn(amount) * UNITS[unit.value]);
   const isRemoval = (pressed) => pressed === "remove";
@@ -91,6 +91,13 @@ export async function changeQuota(page, bucket, { quota, versioned }) {
     run,
   });
   if (pressed) notify(isRemoval(pressed) ? "Removed the quota" : `The quota is ${size(bytes())}`);
+}
+
+/** Return the number and the largest unit that give exactly this many bytes, as in `[1.1, "GB"]`. */
+function asTyped(bytes) {
+  const candidates = Object.entries(UNITS).map(([unit, factor]) => [Number((bytes / factor).toFixed(3)), unit]);
+  const exact = candidates.filter(([number, unit]) => Math.round(number * UNITS[unit]) === bytes);
+  return exact.find(([number]) => number >= 1);
 }
 
 async function confirmQuota(page, bucket, bytesMax) {

@@ -6,7 +6,8 @@ import { ask, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
-import { describeRule, loadRules } from "../past/rule.js";
+import { describeRule, loadRules, whyTooManyDays } from "../past/rule.js";
+import { whyInvalidBucketName } from "./requests.js";
 
 const NAME_RULE = "Use 3 to 63 lower-case letters, digits, hyphens and dots.";
 const DEFAULT_DAYS = 7;
@@ -41,9 +42,9 @@ export async function createBucket(page) {
     protection.hidden = protection.textContent === "";
   });
   const check = () => {
-    // The server checks the rest. These characters could lead the request to another route.
-    if (!/^[^/.][^/]*$/.test(name())) return "Enter a name that has no slash, and doesn't start with a dot.";
-    return isVersioned.checked && !isCount(numberIn(days)) ? "Enter a whole number of days, such as 7." : null;
+    const why = whyInvalidBucketName(name());
+    if (why !== null || !isVersioned.checked) return why;
+    return isCount(numberIn(days)) ? whyTooManyDays(numberIn(days)) : "Enter a whole number of days, such as 7.";
   };
   const pressed = await ask({
     title: "New bucket",

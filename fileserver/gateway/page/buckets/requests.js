@@ -1,5 +1,6 @@
 /** Requests about buckets. A bucket is given as its folder, such as "photos/". */
 
+import { shownPath } from "../files/paths.js";
 import { queryOf } from "../files/requests.js";
 
 /** S3 lists no folder without a name, nor one with a character that XML forbids. */
@@ -8,6 +9,28 @@ const BUCKET = /^[^/\0-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]+\/$/;
 /** Return whether a path is that of a bucket. */
 export function isBucket(path) {
   return BUCKET.test(path);
+}
+
+/** Return the top-level folder of a path; empty for a file at the top level. */
+export function bucketOf(path) {
+  return path.slice(0, path.indexOf("/") + 1);
+}
+
+/** Return why S3 clients would refuse a name for a new bucket, or null. As in `is_valid_bucket_name`. */
+export function whyInvalidBucketName(name) {
+  if (name.includes("/")) return "A bucket's name can't contain a slash.";
+  if (/^[.-]|[.-]$/.test(name)) return "A bucket's name can't start or end with a dot or a hyphen.";
+  if (!/^[a-z0-9.-]{3,63}$/.test(name)) return "A bucket's name has 3 to 63 lower-case letters, digits, hyphens and dots.";
+  if (/\.\.|\.-|-\./.test(name)) return "A bucket's name can't have a dot next to another dot or a hyphen.";
+  return /^(\d+\.){3}\d+$/.test(name) ? "A bucket's name can't look like an IP address." : null;
+}
+
+/** Throw if one of some new paths would create a bucket that S3 clients refuse. Existing buckets stay usable. */
+export async function refuseInvalidBuckets(files, paths) {
+  for (const bucket of new Set(paths.map(bucketOf))) {
+    const why = bucket && whyInvalidBucketName(nameOf(bucket));
+    if (why && !(await files.exists(bucket))) throw new Error(`${shownPath(bucket)} would be a new bucket. ${why}`);
+  }
 }
 
 /** Return a bucket's name in S3. */

@@ -29,6 +29,11 @@ export class BucketSettings extends EventTarget {
     this.#buckets = buckets;
   }
 
+  /** Whether the server has told the settings, or has refused to. */
+  get isAnswered() {
+    return this.isKnown || this.#isDenied;
+  }
+
   /** Return whether the server has listed a bucket. It omits the settings of forbidden ones, too. */
   covers(bucket) {
     return this.#listed.has(bucket);

@@ -1,6 +1,7 @@
 /** The view of one bucket: its size, its settings, the users who can reach it, and how to connect. */
 
 import { folderAddress } from "../addresses.js";
+import { isDenial } from "../connection/servers.js";
 import { asFolder, shownPath } from "../files/paths.js";
 import { attempt } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
@@ -134,7 +135,7 @@ export class BucketView {
       this.#say(error.status === 404 ? "There is no such bucket." : error.message);
       setText(this.#usage, "");
       this.#parts.hidden ||= [401, 403, 404].includes(error.status);
-      if ([401, 403].includes(error.status)) return; // Asking again would only fill the audit log.
+      if (isDenial(error)) return;
       this.#timer = setTimeout(() => this.#load(), PAUSE_MS_MIN);
       return;
     }

@@ -1,6 +1,7 @@
 /** The view of the latest changes, as they are made. Those that pass its filter can be undone together. */
 
 import { fileAddress } from "../addresses.js";
+import { DeletedBuckets } from "../buckets/deleted.js";
 import { WHAT } from "../file/versions.js";
 import { shownPath } from "../files/paths.js";
 import { isOutage } from "../health.js";
@@ -32,15 +33,17 @@ export class ChangesView {
   #recorded = [];
   #loading = new AbortController();
   #isPreviewing = false;
+  #deletedBuckets;
   #summary = element("p", { class: "summary", role: "status" });
   #list = new LongList({
     label: "Changes, newest first",
-    makeRow: (change) => makeRow(this.#page, change),
+    makeRow: (change) => makeRow(this.#page, change, this.#deletedBuckets),
     keyOf: ({ version }) => String(version),
   });
 
   constructor(page) {
     this.#page = page;
+    this.#deletedBuckets = new DeletedBuckets(page.buckets, () => this.#list.refresh());
     this.element = element(
       "div",
       { class: "change-feed" },
@@ -111,6 +114,7 @@ export class ChangesView {
     const isWanted = ({ path, client }) => words.every((word) => `${path} ${client}`.toLowerCase().includes(word));
     const shown = this.#filtered().filter(isWanted);
     this.#filter.suggestUsers(changes);
+    this.#deletedBuckets.update(changes);
     this.#undo.hidden = !this.#page.rights.mayChangeIn(this.#filter.value.folder);
     this.#list.set(shown);
     if (problem) return setText(this.#summary, `The changes can't be listed: ${problem}`);
@@ -124,7 +128,7 @@ export class ChangesView {
   }
 }
 
-function makeRow(page, change) {
+function makeRow(page, change, deletedBuckets) {
   const { version, what, path, size: bytes, client, atMs } = change;
   const onclick = () => undoChange(page, change);
   const undo = element("button", { "aria-label": `Undo version ${version}`, onclick }, "Undo");
@@ -156,7 +160,7 @@ function makeRow(page, change) {
   );
   const update = () => {
     setText(when, ago(atMs));
-    undo.hidden = !mayUndo(page, change);
+    undo.hidden = !mayUndo(page, change) || deletedBuckets.had(path);
   };
   return { row, update };
 }

@@ -5,6 +5,7 @@
  * have changed.
  */
 
+import { isDenial } from "./servers.js";
 import { Watch } from "./watch.js";
 
 const KEPT_CHANGES = 1000;
@@ -55,7 +56,7 @@ export class History extends EventTarget {
     return this.#byVersion.get(version);
   }
 
-  /** Load the latest changes, then follow. Failures are repeated until it works. */
+  /** Load the latest changes, then follow. Failures are repeated until it works, except for a denial. */
   async start() {
     const run = ++this.#run;
     this.#unfollow();
@@ -65,7 +66,7 @@ export class History extends EventTarget {
       if (run !== this.#run) return;
       this.problem = error.message;
       this.#tell(null);
-      setTimeout(() => run === this.#run && this.start(), AGAIN_MS);
+      if (!isDenial(error)) setTimeout(() => run === this.#run && this.start(), AGAIN_MS);
     }
   }
 

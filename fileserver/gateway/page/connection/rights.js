@@ -4,6 +4,8 @@
  * Events: `change` when the answers have changed, and then `narrow` if the user may see less than before.
  */
 
+import { parentOf } from "../files/paths.js";
+
 const AGAIN_MS = 30_000;
 /** This bounds how long a tab shows what its user has lost access to. */
 const SIGNED_IN_AGAIN_MS = 3000;
@@ -58,6 +60,11 @@ export class Rights extends EventTarget {
     return this.#known.read.some((prefix) => folder.startsWith(prefix) || prefix.startsWith(folder));
   }
 
+  /** Return whether the user may read everything in a folder. */
+  mayRead(folder) {
+    return this.#known.read.some((prefix) => folder.startsWith(prefix));
+  }
+
   /** Return whether the user may change a file, or everything in a folder. */
   mayChange(path) {
     return this.#known.write.some((prefix) => path.startsWith(prefix));
@@ -77,6 +84,16 @@ export class Rights extends EventTarget {
   /** Return whether the user may change a file or folder, and also some other place to which it could be moved. */
   mayMove(path) {
     return this.mayChange(path) && this.#known.write.some((prefix) => !prefix.startsWith(path));
+  }
+
+  /** Return whether the user may give a file or folder another name. */
+  mayRename(path) {
+    return this.mayMove(path) && this.mayAddTo(parentOf(path));
+  }
+
+  /** The prefixes of which the user is an admin. During an upgrade, a server may only name the writable ones. */
+  get administered() {
+    return this.#known.admin ?? this.#known.write;
   }
 
   /** The folders that the user's permissions to write name. They needn't exist yet. */

@@ -16,13 +16,16 @@ const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
 /** After these, a change may have been applied. 502 comes from a proxy. */
 const UNKNOWN_OUTCOMES = [502, 504];
+const TEMPORARY = [503, ...UNKNOWN_OUTCOMES];
 const ROUTES_WITH_KEYS = /^(files|revert|transaction|undo|versions)\b/;
 const KEY_REFUSAL = "Idempotency-Key can't be honoured";
 
 /** No server can be reached. */
 export class Unreachable extends Error {
+  isTemporary = true;
+
   constructor() {
-    super("No server can be reached. The page keeps trying.");
+    super("No server can be reached. Try again when the page has reconnected.");
   }
 }
 
@@ -33,9 +36,15 @@ export class Refused extends Error {
     const why = status === 401 ? "you need to sign in first" : detail;
     super(why ? sentence(why) : `The server answered with status ${status}.`);
     this.status = status;
+    this.isTemporary = TEMPORARY.includes(status);
     this.isInDoubt = isInDoubt;
     this.problem = problem;
   }
+}
+
+/** Return whether the user lacks a permission. Until their rights change, asking again would only fill the audit log. */
+export function isDenial(error) {
+  return [401, 403].includes(error.status);
 }
 
 export class Servers extends EventTarget {
@@ -161,7 +170,7 @@ export class Servers extends EventTarget {
       if (response.ok || accept.includes(response.status)) return { ...response, isInDoubt };
       if (response.status === 401 && maySignIn && (await this.#login.recover(this, revision))) continue;
       // After 503, nothing was changed. The key or the condition takes care of an unknown outcome.
-      if (![503, ...UNKNOWN_OUTCOMES].includes(response.status) || tries >= BUSY_TRIES) {
+      if (!TEMPORARY.includes(response.status) || tries >= BUSY_TRIES) {
         const problem = problemIn(response.body);
         throw new Refused(response.status, problem.detail ?? problem.title, isInDoubt, problem);
       }

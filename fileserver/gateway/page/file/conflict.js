@@ -1,5 +1,6 @@
 /** Lets a user decide what becomes of two texts that were made from the same one. */
 
+import { finalityWarning } from "../files/questions.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
@@ -14,10 +15,11 @@ import { merge } from "./diff.js";
  * @param {string} options.mine
  * @param {string|null} options.theirs null if it isn't text any more
  * @param {string} options.title says which version theirs is, and who wrote it
+ * @param {boolean} options.isKept whether a rule keeps their version if it is replaced
  * @param {(text: string|null, isFinal: boolean) => void} options.choose called with the text to go on with, and whether
  *   to save it without another look; null for theirs
  */
-export function conflictView({ base, mine, theirs, title, choose }) {
+export function conflictView({ base, mine, theirs, title, isKept, choose }) {
   const merged = base === null || theirs === null ? null : merge(base, mine, theirs, title);
   const overlaps = merged?.conflicts ?? 0;
   const explanation =
@@ -30,7 +32,8 @@ export function conflictView({ base, mine, theirs, title, choose }) {
     "div",
     { class: "conflict" },
     element("h2", {}, "Two people have changed this file"),
-    element("p", {}, `Nothing is lost: your text and ${title} are below. ${explanation}`),
+    element("p", {}, `Nothing is lost yet: your text and ${title} are below. ${explanation}`),
+    !isKept && finalityWarning("this file", "replacing their version"),
     element(
       "div",
       { class: "buttons" },

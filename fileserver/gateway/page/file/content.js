@@ -16,8 +16,9 @@ export class Content {
   element = element("div", { class: "content" });
   #page;
   #path;
-  /** The version whose PDF, audio or video is shown. */
-  #playing = null;
+  /** The version whose image, PDF, audio or video is shown or being loaded. */
+  #previewed = null;
+  #loading = new AbortController();
 
   constructor(page, path) {
     this.#page = page;
@@ -26,33 +27,58 @@ export class Content {
 
   /** Show what was read of the file. */
   show(file) {
-    const type = mediaType(file.bytes);
-    if (type === null) return this.#showBytes(file);
-    if (this.#playing === file.version) return;
-    const failed = () => this.#showBytes(file, element("p", { class: "note" }, "This browser can't play the file."));
+    const [media, image] = [mediaType(file.bytes), imageType(this.#path, file.bytes)];
+    if (media === null && image === null) return this.#showBytes(file);
+    if (this.#previewed === file.version) return;
     this.close();
-    this.#playing = file.version;
-    fill(this.element, this.#draftNote(), mediaView(this.#page.servers, this.#path, file.version, type, failed));
+    this.#previewed = file.version;
+    if (media === null) return this.#showImage(file, image);
+    const failed = () => this.#showBytes(file, element("p", { class: "note" }, "This browser can't play the file."));
+    fill(this.element, this.#draftNote(), mediaView(this.#page.servers, this.#path, file.version, media, failed));
+  }
+
+  /** Show an image. Only its beginning may have been read, which is of no use. */
+  async #showImage(file, type) {
+    const { signal } = this.#loading;
+    const say = (...parts) => signal.aborted || fill(this.element, element("p", { class: "note" }, parts));
+    if (file.size > SHOWN_BYTES_MAX) return say(`Images of more than ${size(SHOWN_BYTES_MAX)} aren't shown. Download it.`);
+    let whole = file;
+    if (file.bytes.length < file.size) {
+      fill(this.element, element("p", { class: "hint" }, `Loading ${size(file.size)}…`));
+      try {
+        whole = await this.#page.files.read(this.#path, { version: file.version, signal });
+      } catch (error) {
+        return say(error.message, element("button", { onclick: () => this.#showImage(file, type) }, "Try again"));
+      }
+      if (!whole?.bytes) return say("This version has just been replaced or deleted.");
+    }
+    const failed = () => {
+      if (signal.aborted) return;
+      if (textOf(file.bytes, false) !== null) this.#showBytes(file);
+      else say("This browser can't show the image. Download it to open it in another program.");
+    };
+    if (!signal.aborted) fill(this.element, this.#draftNote(), this.#imageView(type, whole.bytes, failed));
   }
 
   #showBytes(file, note = null) {
     const { bytes, size: total } = file;
     const isWhole = bytes.length === total;
     const text = textOf(bytes, isWhole);
-    const image = isWhole ? imageType(this.#path, bytes) : null;
     this.close();
     fill(
       this.element,
       this.#draftNote(),
       note,
       !isWhole && this.#moreNote(bytes.length, total),
-      image ? this.#imageView(image, bytes) : text === null ? bytesView(bytes, total) : textView(text),
+      text === null ? bytesView(bytes, total) : textView(text),
     );
   }
 
-  /** Free what the browser keeps for a player. */
+  /** Stop loading, and free what the browser keeps for a player. */
   close() {
-    this.#playing = null;
+    this.#previewed = null;
+    this.#loading.abort();
+    this.#loading = new AbortController();
     stopPlayers(this.element);
   }
 
@@ -69,9 +95,10 @@ export class Content {
     return element("p", { class: "note" }, `These are the first ${size(shown)} of ${size(total)}. `, button);
   }
 
-  #imageView(type, bytes) {
+  #imageView(type, bytes, onerror) {
     const dimensions = element("figcaption", {});
     const image = picture(type, bytes, this.#path);
+    image.addEventListener("error", onerror);
     image.addEventListener("load", () => {
       dimensions.textContent = `${image.naturalWidth} × ${image.naturalHeight} pixels`;
     });

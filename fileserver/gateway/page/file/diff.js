@@ -80,6 +80,21 @@ function walkBack(trace, length, otherLength) {
   return found.reverse();
 }
 
+/** Return the position in a new text that corresponds to one in the old text: in the same line, wherever that is now. */
+export function followPosition(oldText, newText, position) {
+  if (oldText === "") return 0;
+  const before = oldText.slice(0, position).split("\n");
+  const [line, column] = [before.length - 1, before.at(-1).length];
+  const newLines = newText.split("\n");
+  const last = differences(oldText.split("\n"), newLines).findLast(({ from }) => from <= line);
+  let newLine = line;
+  if (last !== undefined && line >= last.to) newLine = last.otherTo + line - last.to;
+  else if (last !== undefined) newLine = Math.min(last.otherFrom + line - last.from, Math.max(last.otherFrom, last.otherTo - 1));
+  if (newLine >= newLines.length) return newText.length;
+  const start = newLines.slice(0, newLine).reduce((sum, each) => sum + each.length + 1, 0);
+  return start + Math.min(column, newLines[newLine].length);
+}
+
 /**
  * Merge two texts that were both made from `base`.
  *

@@ -7,6 +7,7 @@ import { shownPath } from "../files/paths.js";
 import { icon } from "../parts/icons.js";
 import { keyName } from "../parts/keys.js";
 import { Conflict } from "../files/requests.js";
+import { withoutVersioning } from "../past/undo.js";
 import { conflictView } from "./conflict.js";
 import { UTF_8, decode, describeEncoding, encode } from "./encodings.js";
 import { notifyBack } from "./expiry.js";
@@ -46,6 +47,7 @@ export class Editor {
   #field;
   #note = element("div", { role: "status" });
   #format = element("span", { class: "hint" });
+  #finality = element("p", { class: "hint finality", hidden: true }, "Versioning is off, so saving may be final.");
   #leave = element("button", { onclick: () => this.#discard() }, "Done");
   #buttons = element(
     "div",
@@ -67,7 +69,7 @@ export class Editor {
     this.#onclose = onclose;
     this.#onsave = onsave;
     this.#field = new NumberedField(path, () => this.#typed());
-    this.#writing = element("div", { class: "writing" }, this.#note, this.#field.element, this.#buttons);
+    this.#writing = element("div", { class: "writing" }, this.#note, this.#field.element, this.#finality, this.#buttons);
     const { signal } = this.#closed;
     // Reloading doesn't wait for the timer.
     addEventListener("pagehide", () => this.#keep(), { signal });
@@ -103,11 +105,18 @@ export class Editor {
     const draft = this.#page.settings.draft(this.#path);
     this.#draft = draft;
     this.#edit(file);
+    if (file !== null) this.#isKept().then((isKept) => (this.#finality.hidden = isKept));
     // The drafts of release 0.7.0 and earlier include the BOM.
     if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
     this.#showState();
     this.#jumpToConflict();
     if (draft !== null && draft.version !== this.#version) await this.#resumeOutdated(draft, file);
+  }
+
+  /** Return whether a rule is known to keep the version that a save replaces. */
+  async #isKept() {
+    const unkept = await withoutVersioning(this.#page, [{ path: this.#path }]).catch(() => null);
+    return unkept?.length === 0;
   }
 
   /** Continue a draft of an earlier version. Merging needs that version's text, if it is still kept. */
@@ -134,7 +143,7 @@ export class Editor {
   /** Replace the field's text with that of a file. Null: there is no such file. */
   #edit(file) {
     this.#adopt(file?.bytes ?? new Uint8Array(), file?.version ?? null);
-    this.#field.value = this.#base ?? "";
+    this.#field.update(this.#base ?? "");
     const warning = "This file isn't text. Saving replaces all of it.";
     fill(this.#note, this.#base === null && element("p", { class: "note warn" }, warning));
   }
@@ -331,7 +340,7 @@ export class Editor {
   async #compare(version) {
     this.#keep();
     await attempt(async () => {
-      const present = await this.#page.files.read(this.#path);
+      const [present, isKept] = await Promise.all([this.#page.files.read(this.#path), this.#isKept()]);
       if (present === null) return this.#warn(null);
       const change = this.#page.history.change(version);
       const theirs = decode(present.bytes);
@@ -340,6 +349,7 @@ export class Editor {
         mine: this.#field.value,
         theirs: theirs && normalized(theirs.text),
         title: `version ${present.version}${change?.client ? ` by ${change.client}` : ""}`,
+        isKept,
         choose: (text, isFinal) => this.#resolve(text, isFinal, present),
       });
       fill(this.element, view);
@@ -352,7 +362,7 @@ export class Editor {
     fill(this.element, this.#writing);
     if (text === null) return this.#discard();
     this.#adopt(present.bytes, present.version);
-    this.#field.value = text;
+    this.#field.update(text);
     this.#keep();
     this.#showState();
     const advice =

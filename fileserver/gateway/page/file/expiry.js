@@ -1,10 +1,12 @@
 /** Shows when a file expires, and lets users change it. */
 
+import { finalityWarning } from "../files/questions.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { plural, remaining } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
+import { withoutVersioning } from "../past/undo.js";
 
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
 const NUMBER_MAX = 1000000;
@@ -13,13 +15,11 @@ const NUMBER_RULE = "Enter a whole number from 1 to 1,000,000, and choose its un
 /** Create a button with the time that is left. `update(expiresAtMs, fate)` has to be called every second. */
 export function expiryButton(page, path) {
   const text = element("span", {});
-  let current = null;
   const button = element("button", { class: "plain expiry" }, icon("clock"), text);
-  button.addEventListener("click", () => changeExpiry(page, path, current));
+  button.addEventListener("click", () => changeExpiry(page, path));
   return {
     button,
     update(expiresAtMs, fate) {
-      current = expiresAtMs;
       const seconds = expiresAtMs === null ? null : Math.max(0, Math.ceil((expiresAtMs - Date.now()) / 1000));
       const none = fate?.deletedAtMs ? "Set an expiry" : "Never expires";
       setText(text, seconds === null ? none : `Expires in ${remaining(seconds)}`);
@@ -31,11 +31,11 @@ export function expiryButton(page, path) {
 }
 
 /** Report that a version is back. Say so if the file will expire, or may have lost its expiry. */
-export function notifyBack(page, path, text, { hasExpiry, isBackPermanent }) {
-  if (hasExpiry) return notify(`${text}. It will expire.`);
-  if (!isBackPermanent) return notify(text);
-  const action = { text: "Set an expiry", run: () => changeExpiry(page, path, null) };
-  notify(`${text}. It has no expiry.`, { action });
+export function notifyBack(page, path, text, { hasExpiry, isBackPermanent }, undo = null) {
+  if (hasExpiry) return notify(`${text}. It will expire.`, { action: undo });
+  if (!isBackPermanent) return notify(text, { action: undo });
+  const setExpiry = { text: "Set an expiry", run: () => changeExpiry(page, path) };
+  notify(`${text}. It has no expiry.`, { action: [setExpiry, undo] });
 }
 
 /** Add to a notice how many files may have lost or gained an expiry, and how many didn't come back. */
@@ -48,17 +48,20 @@ export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0
   return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
 }
 
-async function changeExpiry(page, path, expiresAtMs) {
-  const chosen = await askForExpiry(expiresAtMs);
-  if (chosen === undefined) return;
+async function changeExpiry(page, path) {
   await attempt(async () => {
-    await page.files.expire(path, chosen);
+    const [file, unkept] = await Promise.all([page.files.info(path), withoutVersioning(page, [{ path }])]);
+    if (file === null) throw new Error("The file no longer exists.");
+    if (file.isLock) throw new Error("This is a held lock. Only its holder can change when it expires.");
+    const chosen = await askForExpiry(file.expiresAtMs, unkept.length === 0);
+    if (chosen === undefined) return;
+    await page.files.expire(path, file.version, chosen);
     page.history.expiryChanged(path, chosen);
   });
 }
 
 /** Return when the file shall expire, null for never, or undefined if the user doesn't want to change it. */
-async function askForExpiry(expiresAtMs) {
+async function askForExpiry(expiresAtMs, isKept) {
   const option = (value, text) => element("option", { value }, text);
   const number = numberField("expiry", "1", { autofocus: true });
   const isValid = () => isCount(numberIn(number)) && numberIn(number) <= NUMBER_MAX;
@@ -74,6 +77,7 @@ async function askForExpiry(expiresAtMs) {
       element("p", {}, "It is then deleted on all servers. Its content doesn't change before that."),
       element("label", { for: "expiry" }, "From now, in"),
       element("div", { class: "together" }, number, unit),
+      isKept ? "" : finalityWarning("this file", "its deletion"),
     ],
     buttons: [
       ...(expiresAtMs === null ? [] : [{ name: "never", text: "Never" }]),

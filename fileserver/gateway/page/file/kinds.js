@@ -3,12 +3,18 @@
 import { decode } from "./encodings.js";
 
 export const PDF = "application/pdf";
-const IMAGES = [
-  ["image/png", [0x89, 0x50, 0x4e, 0x47]],
-  ["image/jpeg", [0xff, 0xd8, 0xff]],
-  ["image/gif", [0x47, 0x49, 0x46, 0x38]],
-];
 /** The beginnings of formats, read as Latin-1. The first match counts. */
+const IMAGES = [
+  ["image/png", /^\x89PNG/],
+  ["image/jpeg", /^\xff\xd8\xff/],
+  ["image/gif", /^GIF8/],
+  ["image/webp", /^RIFF....WEBP/s],
+  ["image/avif", /^....ftypavi[fs]/s],
+  ["image/heic", /^....ftyp(hei[cx]|mif1)/s],
+  ["image/tiff", /^(II\*\0|MM\0\*)/],
+  ["image/bmp", /^BM....\0\0\0\0/s],
+  ["image/x-icon", /^\0\0\x01\0[^\0]\0/],
+];
 const MEDIA = [
   [PDF, /^%PDF-/],
   ["audio/mpeg", /^(ID3[\x02-\x04]|\xff[\xe2\xe3\xf2\xf3\xfa\xfb])/],
@@ -30,12 +36,12 @@ export function textOf(bytes, isWhole = true) {
   return decode(bytes, isWhole)?.text ?? null;
 }
 
-/** Return the type of an image that browsers can show, or null. */
+/** Return the type of an image that at least some browsers can show, or null. */
 export function imageType(path, bytes) {
   if (/\.svg$/i.test(path)) return "image/svg+xml";
   if (/\.avif$/i.test(path)) return "image/avif";
-  if (/^RIFF....WEBP/s.test(beginningOf(bytes))) return "image/webp";
-  return IMAGES.find(([, start]) => start.every((byte, at) => bytes[at] === byte))?.[0] ?? null;
+  const beginning = beginningOf(bytes);
+  return IMAGES.find(([, pattern]) => pattern.test(beginning))?.[0] ?? null;
 }
 
 /** Return the type of a PDF, of audio or of video, or null. Names and stored types can be wrong. */

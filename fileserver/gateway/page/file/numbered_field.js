@@ -1,6 +1,7 @@
 /** A text field with line numbers. Lines don't wrap, so the scroll position alone determines the visible numbers. */
 
 import { element, setText } from "../parts/elements.js";
+import { followPosition } from "./diff.js";
 import { indentOf, indented, unindented } from "./indentation.js";
 
 /** Chromium's `execCommand` inserts line by line, in quadratic time. Thousands of lines would freeze the page. */
@@ -54,6 +55,13 @@ export class NumberedField {
     this.#field.setSelectionRange(selectionStart, selectionEnd);
     this.#field.scrollTo(scrollLeft, scrollTop);
     this.#countLines();
+  }
+
+  /** Replace the text by a changed one. The caret stays in its line, even if others were added or removed above it. */
+  update(text) {
+    const position = followPosition(this.value, text, this.position);
+    this.value = text;
+    this.#field.setSelectionRange(position, position);
   }
 
   /** The position of the caret. */

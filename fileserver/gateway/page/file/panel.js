@@ -28,6 +28,8 @@ export class FilePanel {
   #page;
   #onclose;
   #tab = "";
+  /** The version that the address names, until the history has been told. */
+  #wantedVersion = null;
   /** What was read: `{version, size, modifiedMs, expiresAtMs, type, bytes}`; null if there is no such file. */
   #file = undefined;
   /** The part that is shown. Each has `element`, `show(file)` and `close()`. */
@@ -88,9 +90,11 @@ export class FilePanel {
     this.#part?.close();
   }
 
-  /** Show the content, or with "edit" the editor, or with "history" the versions. */
-  showTab(tab) {
+  /** Show the content, or with "edit" the editor, or with "history" the versions. "history=7" chooses version 7. */
+  showTab(address) {
+    const [tab, version] = address.split("=");
     this.#tab = tab;
+    this.#wantedVersion = Number(version) || null;
     if (this.#file === undefined) this.#read();
     else this.#show();
   }
@@ -170,6 +174,8 @@ export class FilePanel {
       });
       fill(this.#body, this.#part.element);
     }
+    if (Part === Versions && this.#wantedVersion !== null) this.#part.want(this.#wantedVersion);
+    this.#wantedVersion = null;
     this.#part.show(this.#file);
     this.#details.show(Part === Content ? this.#file : null);
     this.#showFacts();
@@ -224,8 +230,9 @@ export class FilePanel {
     const mayChange = this.#page.rights.mayChange(this.path);
     const mayShare = !this.#page.rights.needsKey;
     const mayMove = this.#page.rights.mayMove(this.path);
+    const mayRename = this.#page.rights.mayRename(this.path);
     // Replacing a button while the mouse is down on it would swallow the click.
-    const key = JSON.stringify([this.#tab, file?.version, isText, mayChange, mayMove, mayShare]);
+    const key = JSON.stringify([this.#tab, file?.version, isText, mayChange, mayMove, mayRename, mayShare]);
     if (key === this.#actionsKey) return;
     this.#actionsKey = key;
     const tabs = [
@@ -254,7 +261,7 @@ export class FilePanel {
       file && [
         labelledButton("download", "Download", () => download(page, [entry])),
         mayShare && labelledButton("link", "Share", () => share(page, this.path)),
-        mayMove && labelledButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
+        mayRename && labelledButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
         mayMove && labelledButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
         mayChange && labelledButton("trash", "Delete", () => deleteFile(page, entry)),
       ],

@@ -1,6 +1,6 @@
 /** The permanent URL of a file that everybody may download. */
 
-import { isBucket } from "../buckets/requests.js";
+import { bucketOf, isBucket } from "../buckets/requests.js";
 import { isSafeInUrl } from "../files/paths.js";
 
 /** Return the URL of a file that the user has just read, or null if it isn't public. */
@@ -14,7 +14,7 @@ export async function publicUrl(page, path, signal = null) {
 
 async function isPublic({ buckets, rights }, path, signal) {
   if (rights.isSignedOut) return true;
-  const bucket = path.slice(0, path.indexOf("/") + 1);
+  const bucket = bucketOf(path);
   if (!isBucket(bucket)) return false;
   try {
     const { prefixes, files } = (await buckets.details(bucket, signal)).public_paths;

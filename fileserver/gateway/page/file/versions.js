@@ -7,13 +7,12 @@ import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
-import { askingBeforeLoss } from "../past/losses.js";
 import { mayUndo, undoChange } from "../past/undo.js";
 import { comparison } from "./comparison.js";
-import { notifyBack } from "./expiry.js";
 import { protectionBadges } from "./fate.js";
 import { imageType, textOf } from "./kinds.js";
 import { picture } from "./picture.js";
+import { revertFile } from "./revert.js";
 
 /** A busy file can have hundreds of thousands of versions. */
 const SHOWN_AT_ONCE = 200;
@@ -31,6 +30,10 @@ export class Versions {
   #changes = [];
   #loads = 0;
   #chosen = null;
+  /** The version that the address names. It is listed even if it is older than all others. */
+  #wanted = null;
+  /** The version with which the chosen one is compared; null for its predecessor. */
+  #other = null;
   #shownMax = SHOWN_AT_ONCE;
   #list = element("ol", { "aria-label": "Versions" });
   #detail = element("div", { class: "change" });
@@ -45,6 +48,14 @@ export class Versions {
     this.#closed.abort();
   }
 
+  /** Choose a version when the versions are next shown. */
+  want(version) {
+    this.#wanted = version;
+    this.#chosen = version;
+    this.#other = null;
+    fill(this.#detail);
+  }
+
   /** Load the versions, now that the file is as given. Null: there is no such file. */
   async show(file) {
     this.#file = file;
@@ -54,6 +65,9 @@ export class Versions {
       const news = known.length > 0 ? await this.#load(known[0].version + 1) : [];
       const logged = news.length > 0 ? [...news, ...known] : await this.#load();
       const kept = await this.#page.kept.versions(this.#path, this.#shownMax + 1, this.#closed.signal);
+      if (this.#wanted !== null && this.#wanted < kept.at(-1)?.version) {
+        kept.push(...(await this.#page.kept.versions(this.#path, 2, this.#closed.signal, this.#wanted)));
+      }
       if (load === this.#loads) [this.#logged, this.#changes] = [logged, merged(logged, kept)];
     });
     if (this.#closed.signal.aborted || load !== this.#loads) return;
@@ -83,12 +97,15 @@ export class Versions {
   }
 
   #choose(version) {
-    if (version !== this.#chosen) fill(this.#detail); // Its button would restore the version chosen before.
+    if (version !== this.#chosen) {
+      fill(this.#detail); // Its button would restore the version chosen before.
+      this.#other = null;
+    }
     this.#chosen = version;
     const hasFocus = this.#list.contains(document.activeElement);
     fill(
       this.#list,
-      this.#changes.slice(0, this.#shownMax).map((change) =>
+      this.#listed.map((change) =>
         element(
           "li",
           {},
@@ -117,8 +134,31 @@ export class Versions {
           element("button", { class: "plain", onclick: () => this.#showOlder() }, "Show older versions"),
         ),
     );
-    if (hasFocus) this.#list.querySelector('[aria-pressed="true"]')?.focus({ preventScroll: true });
+    const pressed = this.#list.querySelector('[aria-pressed="true"]');
+    if (hasFocus) pressed?.focus({ preventScroll: true });
+    else if (version === this.#wanted) pressed?.scrollIntoView({ block: "nearest", inline: "nearest" });
     attempt(() => this.#showChange(version));
+  }
+
+  get #listed() {
+    return this.#changes.filter(({ version }, at) => at < this.#shownMax || version === this.#wanted);
+  }
+
+  /** Create the field that chooses with which version a change is compared; null if there is no choice. */
+  #comparisonChooser(change, predecessor) {
+    const others = this.#listed.filter((each) => each !== change && each !== predecessor && hasContent(each));
+    if (others.length === 0) return null;
+    const option = ({ version, atMs }) => {
+      const text = `version ${version}${atMs === null ? "" : ` (${date(atMs)})`}`;
+      return element("option", { value: version, selected: version === this.#other }, text);
+    };
+    const onchange = async ({ target }) => {
+      this.#other = Number(target.value) || null;
+      await attempt(() => this.#showChange(change.version));
+      this.#detail.querySelector("select")?.focus();
+    };
+    const options = [element("option", { value: "" }, "the previous version"), others.map(option)];
+    return element("label", { class: "compare" }, "Compare with", element("select", { onchange }, options));
   }
 
   #showOlder() {
@@ -128,9 +168,10 @@ export class Versions {
 
   async #showChange(version) {
     const at = this.#changes.findIndex((change) => change.version === version);
-    const [change, previous] = [this.#changes[at], this.#changes[at + 1]];
+    const [change, predecessor, other] = [this.#changes[at], this.#changes[at + 1], this.#other];
+    const previous = this.#changes.find((each) => each.version === other) ?? predecessor;
     const [after, before] = await Promise.all([this.#read(change), this.#read(previous)]);
-    if (this.#closed.signal.aborted || this.#chosen !== version) return;
+    if (this.#closed.signal.aborted || this.#chosen !== version || this.#other !== other) return;
     const isPresent = this.#file?.version === version;
     const canRestore = after !== null && !after.gone && !isPresent && this.#page.rights.mayChange(this.#path);
     const subject = { ...change, path: this.#path };
@@ -146,19 +187,20 @@ export class Versions {
         canRestore &&
           element(
             "button",
-            { class: "main", title: REVERT_HINT, onclick: () => this.#revert(change) },
+            { class: "main", title: REVERT_HINT, onclick: () => attempt(() => revertFile(this.#page, this.#path, version, this.#file)) },
             icon("history"),
             "Revert to this version",
           ),
       ),
       !isPresent && showBadges(badgeList(), protectionBadges(change.fate)), // The panel shows the present one's.
+      isText(this.#path, after) && this.#comparisonChooser(change, predecessor),
       this.#difference(before, after, previous, change),
     );
   }
 
   /** Return the file as a change left it; null if the change removed it or isn't known. */
   async #read(change) {
-    if (change === undefined || change.what === "delete" || change.what === "expire") return null;
+    if (change === undefined || !hasContent(change)) return null;
     const options = { version: change.version, bytesMax: SHOWN_BYTES_MAX, signal: this.#closed.signal };
     return this.#page.files.read(this.#path, options);
   }
@@ -174,6 +216,9 @@ export class Versions {
     if (image !== null) return element("figure", {}, picture(image, after.bytes, shownPath(this.#path)));
     if (text === null) return element("p", { class: "hint" }, `Binary data, ${size(after.bytes.length)}`);
     const old = before === null || before.gone || before.bytes.length < before.size ? null : textOf(before.bytes);
+    if (old !== null && previous.version > change.version) {
+      return comparison(text, old, `Before: version ${change.version}`, `After: version ${previous.version}`);
+    }
     return comparison(
       old ?? "",
       text,
@@ -181,22 +226,16 @@ export class Versions {
       `After: version ${change.version}`,
     );
   }
+}
 
-  async #revert(change) {
-    await attempt(async () => {
-      const present = this.#file?.version ?? null;
-      const { kept } = this.#page;
-      const isHeld = Boolean(this.#file?.expiresAtMs) && (await kept.isLock(this.#path, present));
-      if (isHeld || (await kept.isLock(this.#path, change.version))) {
-        throw new Error("A lock can't be reverted or replaced, because it belongs to a running process.");
-      }
-      const reverted = await askingBeforeLoss((allowsLoss) => kept.revert(this.#path, change.version, present, allowsLoss));
-      if (reverted === undefined) return;
-      if (reverted === null) throw new Error("The content of this version is no longer kept.");
-      const text = `${shownPath(this.#path)} is as it was in version ${change.version}`;
-      notifyBack(this.#page, this.#path, text, reverted);
-    });
-  }
+function hasContent({ what }) {
+  return what !== "delete" && what !== "expire";
+}
+
+/** Return whether what was read of a version is shown as text. */
+function isText(path, file) {
+  if (!file?.bytes || file.bytes.length < file.size) return false;
+  return imageType(path, file.bytes) === null && textOf(file.bytes) !== null;
 }
 
 /** Return both lists as one. Kept versions have exact dates, and only the history tells appends and expiries apart. */

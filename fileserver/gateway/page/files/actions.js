@@ -1,11 +1,12 @@
 /** Creating files and folders, and deleting single files. */
 
 import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
+import { refuseInvalidBuckets } from "../buckets/requests.js";
 import { notifyBack } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
-import { asFolder, folderOf, shownPath, whyInvalidPath } from "./paths.js";
+import { asFolder, folderOf, shownPath, whyInvalidPath, whyMistyped } from "./paths.js";
 import { confirmDeletion, finalityWarning, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
 
@@ -23,32 +24,38 @@ export async function createFile({ files, rights }, folder) {
     buttons: [{ name: "create", text: "Continue", kind: "main" }],
     check: () => {
       if (path() === folderOf(path())) return "Give the file a name.";
-      return whyInvalidPath(path()) ?? rights.whyDenied(path());
+      return whyInvalidPath(path()) ?? whyMistyped(path(), folder) ?? rights.whyDenied(path());
+    },
+    run: async () => {
+      await refuseInvalidBuckets(files, [path()]);
+      await refuseExisting(files, path());
     },
   });
-  if (!pressed) return;
-  await attempt(async () => {
-    if (await files.exists(path())) throw new Error(`${shownPath(path())} exists already. Choose another name.`);
-    location.hash = fileAddress(path(), "edit");
-  });
+  if (pressed) location.hash = fileAddress(path(), "edit");
 }
 
 /** Ask for the name of a new folder, create it and open it. */
-export async function createFolder({ files }, parent) {
+export async function createFolder({ files, rights }, parent) {
   const field = pathField("new-name", "", 0);
   const path = () => parent + asFolder(field.value.trim());
   const pressed = await ask({
     title: "New folder",
     content: [element("label", { for: field.id }, "Name"), field],
     buttons: [{ name: "create", text: "Create", kind: "main" }],
-    check: () => (path() === parent ? "Give the folder a name." : whyInvalidPath(path())),
+    check: () => {
+      if (path() === parent) return "Give the folder a name.";
+      return whyInvalidPath(path()) ?? whyMistyped(path(), parent) ?? rights.whyDenied(path());
+    },
+    run: async () => {
+      await refuseExisting(files, path());
+      await files.write(path(), "", null);
+    },
   });
-  if (!pressed) return;
-  await attempt(async () => {
-    if (await files.exists(path())) throw new Error(`${shownPath(path())} exists already. Choose another name.`);
-    await files.write(path(), "", null);
-    location.hash = folderAddress(path());
-  });
+  if (pressed) location.hash = folderAddress(path());
+}
+
+async function refuseExisting(files, path) {
+  if (await files.exists(path)) throw new Error(`${shownPath(path)} exists already. Choose another name.`);
 }
 
 /** Delete a file if it still has the version of its entry, and offer to undo that. Ask first unless it is kept. */
@@ -57,8 +64,14 @@ export async function deleteFile(page, { path, version }) {
   const name = shownPath(path);
   await attempt(async () => {
     const isKept = (await withoutVersioning(page, [{ path }])).length === 0;
-    if (!isKept && !(await confirmDeletion(`Delete ${name}?`, finalityWarning("this file")))) return;
-    const canUndo = (await isRecorded(page, path)) && !(await kept.isLock(path, version));
+    const isLock = await kept.isLock(path, version);
+    const warnings = [
+      isLock && "This is a lock. The program that holds it loses it, and that can't be undone.",
+      settings.draft(path) !== null && "Your unsaved text for this file is discarded.",
+      !isKept && finalityWarning("this file"),
+    ];
+    if (warnings.some(Boolean) && !(await confirmDeletion(`Delete ${name}?`, ...warnings))) return;
+    const canUndo = !isLock && (await isRecorded(page, path));
     // The history records no expiry, so only the page can know that an undo loses none.
     const hadExpiry = (await files.info(path))?.expiresAtMs !== null;
     const removal = await files.remove([{ path, version }]);

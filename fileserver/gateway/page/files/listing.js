@@ -4,6 +4,7 @@
  * Events: `change` whenever `entries`, `isComplete` or `problem` may have changed.
  */
 
+import { isDenial } from "../connection/servers.js";
 import { naturalOrder } from "./paths.js";
 import { WILDCARD, matcherOf } from "./patterns.js";
 
@@ -25,6 +26,9 @@ export class Listing extends EventTarget {
   loaded = 0;
   /** Why the files can't be listed, if so. */
   problem = null;
+  /** Whether the folder has a marker, with which it exists even if it is empty. */
+  hasMarker = false;
+  #isDenied = false;
   #page;
   #isRecursive;
   #byKey = new Map();
@@ -44,6 +48,7 @@ export class Listing extends EventTarget {
     this.#isRecursive = isRecursive;
     const { signal } = this.#closed;
     page.history.addEventListener("change", (event) => this.#changed(event.detail), { signal });
+    page.rights.addEventListener("change", () => this.#isDenied && this.#load(), { signal });
     const timer = setInterval(() => this.#checkExpiry().catch(() => {}), CHECK_EXPIRY_MS);
     signal.addEventListener("abort", () => clearInterval(timer));
     // A list that is older than the beginning of the watch would miss changes. The history tells when it has begun.
@@ -76,21 +81,25 @@ export class Listing extends EventTarget {
   async #load() {
     const { signal } = this.#closed;
     [this.#timer, this.#waiting, this.#isStale] = [null, [], false];
+    this.#isDenied = false;
     const byKey = new Map();
+    let hasMarker = false;
     try {
       for await (const some of this.#page.files.pages(this.folder, { isRecursive: this.#isRecursive, signal })) {
         for (const entry of some.map((each) => this.#shownAs(each))) if (entry) byKey.set(keyOf(entry), entry);
+        hasMarker ||= some.some(({ path }) => path === this.folder);
         this.loaded = byKey.size;
         // Sorting after every page would take quadratic time.
         if (!this.isComplete && this.entries.length === 0) this.entries = [...byKey.values()].sort(naturalOrder);
         if (!this.isComplete) this.#tell();
       }
       [this.#byKey, this.entries] = [byKey, [...byKey.values()].sort(naturalOrder)];
-      [this.isComplete, this.problem] = [true, null];
+      [this.isComplete, this.problem, this.hasMarker] = [true, null, hasMarker];
     } catch (error) {
       if (signal.aborted) return;
       this.problem = error.message;
-      this.#timer = setTimeout(() => this.#load(), AGAIN_MS);
+      this.#isDenied = isDenial(error);
+      if (!this.#isDenied) this.#timer = setTimeout(() => this.#load(), AGAIN_MS);
     }
     const waiting = this.#waiting;
     this.#waiting = null;
@@ -123,6 +132,7 @@ export class Listing extends EventTarget {
   #apply(changes) {
     const isRemoval = ({ what }) => what === "delete" || what === "expire";
     for (const change of changes) {
+      if (change.path === this.folder) this.hasMarker = !isRemoval(change);
       const entry = this.#shownAs({ path: change.path, size: change.size, isFolder: false });
       const known = entry && this.#byKey.get(keyOf(entry));
       if (entry === null || known?.version >= change.version) continue;
@@ -176,7 +186,7 @@ export class Listing extends EventTarget {
 
   #reloadSoon() {
     this.#isStale = true;
-    if (this.#waiting !== null || this.#timer !== null) return;
+    if (this.#waiting !== null || this.#timer !== null || this.#isDenied) return;
     const buckets = this.folder === "" ? this.entries.filter(({ isFolder }) => isFolder).length : 0;
     const growthMs = RELOAD_MS_PER_ENTRY * this.entries.length + RELOAD_MS_PER_BUCKET * buckets;
     const delay = Math.min(RELOAD_MS_MAX, RELOAD_MS_MIN + growthMs);

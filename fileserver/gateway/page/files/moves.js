@@ -1,14 +1,15 @@
 /** Renaming and moving files and folders. Nothing is replaced unless the user agrees. */
 
 import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
+import { refuseInvalidBuckets } from "../buckets/requests.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
-import { complain, isRecorded, notifyUndone, periodOf, undoAction } from "../past/undo.js";
+import { complain, isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
 import { confirmLeavingSettings } from "./left_behind.js";
 import { forEach } from "./parallel.js";
-import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath } from "./paths.js";
+import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath, whyMistyped } from "./paths.js";
 import { askToReplace, pathField } from "./questions.js";
 
 const LIST_AFTER_MS = 200;
@@ -25,7 +26,11 @@ export async function rename(page, entry) {
     title: `Rename ${shownPath(name)}`,
     content: [element("label", { for: field.id }, "New name"), field],
     buttons: [{ name: "rename", text: "Rename", kind: "main" }],
-    check: () => (field.value === "" ? "Enter a name." : whyImpossible(page, planned())),
+    check: () => {
+      if (field.value === "") return "Enter a name.";
+      return whyImpossible(page, planned()) ?? whyMistyped(planned().to, path);
+    },
+    run: () => refuseInvalidBuckets(page.files, [planned().to]),
   });
   if (!pressed || planned().to === path) return null;
   const isRenamed = await execute(page, [planned()], () => `Renamed ${shownPath(name)} to ${shownPath(field.value)}`);
@@ -57,8 +62,9 @@ export async function move(page, entries, start) {
       // Its files could replace others that have yet to be moved.
       const upwards = moves.length > 1 && moves.find(({ path, to, isFolder }) => isFolder && parentOf(path) === to);
       if (upwards) return `${shownPath(upwards.path)} would be merged into the folder above it. Move it separately.`;
-      return moves.map((each) => whyImpossible(page, each)).find(Boolean) ?? null;
+      return moves.map((each) => whyImpossible(page, each)).find(Boolean) ?? whyMistyped(asFolder(field.value), start);
     },
+    run: () => refuseInvalidBuckets(page.files, planned().map(({ to }) => to)),
   });
   if (!pressed) return;
   const locks = await attempt(() => page.files.heldLocks(outer));
@@ -91,6 +97,21 @@ function otherJournals([database, ...journals]) {
   return suffixes.flatMap((suffix) => [database.path + suffix, database.to + suffix]);
 }
 
+/** Return whether the user wants some moves although their targets exist. */
+async function confirmReplacing(page, moves) {
+  const replaced = await Promise.all(moves.map((each) => filesReplacedBy(page.files, each)));
+  const unkept = await withoutVersioning(page, replaced.flat());
+  return (await askToReplace(moves.map(({ to }) => to), unkept)) === "replace";
+}
+
+/** Return the files that a move to an existing path replaces. A folder's marker has nothing to lose. */
+async function filesReplacedBy(files, { path, isFolder, to }) {
+  if (!isFolder) return [{ path: to }];
+  const [sources, targets] = await Promise.all([path, to].map((folder) => files.list(folder, { isRecursive: true })));
+  const arriving = new Set(sources.map((source) => to + source.path.slice(path.length)));
+  return targets.filter((target) => arriving.has(target.path) && (target.size > 0 || !target.path.endsWith("/")));
+}
+
 /** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */
 async function execute(page, moves, describe) {
   if (!(await attempt(() => confirmLeavingSettings(page.files, moves)))) return false;
@@ -111,7 +132,7 @@ async function execute(page, moves, describe) {
     for (const each of group) follow(page, each);
   };
   const { done: doneGroups, left } = await forEach(withJournals(moves), "Moved", (group) => moveGroup(group, false));
-  const isReplacing = left.length > 0 && (await askToReplace(left.flat().map(({ to }) => to))) === "replace";
+  const isReplacing = left.length > 0 && (await attempt(() => confirmReplacing(page, left.flat())));
   if (isReplacing) doneGroups.push(...(await forEach(left, "Moved", (group) => moveGroup(group, true))).done);
   const done = doneGroups.flat();
   if (done.length === 0) return false;

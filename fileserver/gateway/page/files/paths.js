@@ -46,6 +46,20 @@ export function whyInvalidPath(path) {
   return bytes > PATH_BYTES_MAX ? `The path has ${bytes} bytes; at most ${PATH_BYTES_MAX} are possible.` : null;
 }
 
+/**
+ * Return why a typed path is probably a mistake, or null. The store would accept it, but other programs would read it
+ * differently. The folders that it shares with a `known` path aren't checked, since the user didn't name them.
+ */
+export function whyMistyped(path, known) {
+  let shared = folderOf(known);
+  while (!path.startsWith(shared)) shared = parentOf(shared);
+  if (path === shared) return null;
+  const parts = path.slice(shared.length).replace(/\/$/, "").split("/");
+  if (parts.some((part) => [".", ".."].includes(part))) return 'A file or folder can\'t be named "." or "..".';
+  if (parts.includes("")) return "A path can't start with a slash, or have two in a row.";
+  return parts.some((part) => part.trim() === "") ? "A name can't consist only of spaces." : null;
+}
+
 /** Return the prefix of a setting as it is typed: with a star, unless it is empty or ends in a separator. */
 export function starred(prefix) {
   return /(^|[/_.:-])$/.test(prefix) ? prefix : `${prefix}*`;

@@ -18,24 +18,31 @@ export function confirmDeletion(title, ...paragraphs) {
   return confirmDanger(title, "Delete", paragraphs);
 }
 
-/** Return the warning that some of the files to delete aren't kept. */
-export function finalityWarning(subject) {
-  return element("p", { class: "note warn" }, `Versioning is off for ${subject}, so this may be final.`);
+/** Return the warning that some of the files to delete or replace aren't kept. */
+export function finalityWarning(subject, action = "this") {
+  return element("p", { class: "note warn" }, `Versioning is off for ${subject}, so ${action} may be final.`);
 }
 
-/** Ask what to do about paths that exist already. Return "replace", "skip" or null. */
-export function askToReplace(paths) {
+/**
+ * Ask what to do about paths that exist already. Return "replace", "skip" or null.
+ *
+ * @param {Entry[]} unkept the files that would be replaced, and that no rule keeps
+ */
+export function askToReplace(paths, unkept) {
   const hasFolders = paths.some((path) => path.endsWith("/"));
-  const merging = hasFolders ? "Folders are merged, and files with the same path are replaced. " : "";
+  const isFinal = unkept.length > 0;
+  const subject = paths.length === 1 && !hasFolders ? "this file" : someOf(unkept.map(({ path }) => path));
   return ask({
     title: `Replace ${plural(paths.length, hasFolders ? "item" : "file")}?`,
     content: [
       element("p", {}, `${someOf(paths)} ${paths.length === 1 ? "exists" : "exist"} already.`),
-      element("p", { class: "hint" }, `${merging}Replaced content stays in the history for a while.`),
+      hasFolders ? element("p", {}, "Folders are merged, and files with the same path are replaced.") : "",
+      isFinal ? finalityWarning(subject) : "",
+      isFinal || hasFolders ? "" : element("p", { class: "hint" }, "Versioning keeps the replaced content."),
     ],
     buttons: [
       { name: "skip", text: paths.length === 1 ? "Skip it" : "Skip them" },
-      { name: "replace", text: "Replace", kind: "main" },
+      { name: "replace", text: "Replace", kind: isFinal ? "danger" : "main" },
     ],
   });
 }

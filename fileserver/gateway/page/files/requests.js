@@ -275,12 +275,18 @@ export class Files {
     return ok ? body : { settings: [], is_complete: false };
   }
 
-  /** Change when a file expires, and nothing else. */
-  async expire(path, expiresAtMs) {
-    await this.#servers.request(fileTarget(path), {
+  /**
+   * Change when a file expires, and nothing else, if it still has the given version.
+   *
+   * @throws {Conflict}
+   */
+  async expire(path, version, expiresAtMs) {
+    const answer = await this.#servers.request(fileTarget(path), {
       method: "PATCH",
-      headers: { ...this.clientName(), "Expires-In": "0", ...expiry(expiresAtMs) },
+      headers: { ...this.headers(version), "Expires-In": "0", ...expiry(expiresAtMs) },
+      accept: [404, 412],
     });
+    if (!answer.ok) throw new Conflict((await this.info(path))?.version ?? null);
   }
 
   /** Return the kept changes of all files whose paths begin with this, newest first; `from` is the first version. */
@@ -345,7 +351,8 @@ function expiry(expiresAtMs) {
   return { "Expires-In": String(Math.max(1, Math.ceil((expiresAtMs - Date.now()) / 1000))) };
 }
 
-function versionOf(answer) {
+/** Return the version in a response's ETag, or null. */
+export function versionOf(answer) {
   const digits = /\d+/.exec(answer.headers.get("ETag") ?? "");
   return digits === null ? null : Number(digits[0]);
 }

@@ -16,7 +16,7 @@ const IMAGE = /\.(png|jpe?g|gif|webp|avif|svg|ico|bmp)$/i;
  * Create the row for a file or folder.
  *
  * @param {object} list
- * @param {() => {folder: string, words: string[], open: string|null}} list.shown what the list shows at the moment
+ * @param {() => {folder: string, words: string[], open: string|null, hasOnlyBuckets: boolean}} list.shown the present state
  * @param {(entry) => boolean} list.isSelected
  * @param {(entry, event) => void} list.onselect called when the user selects the entry, or no longer does
  * @param {(version: number) => object} list.changeOf returns the change with this version, if it is among the latest
@@ -33,17 +33,18 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, 
   const cells = { size: cell("size"), expiry: cell("expiry"), changed: cell("changed") };
   const symbol = icon(symbolOf(entry));
   const badges = badgeList();
+  const inlineCount = element("small", { class: "count" });
   const row = element(
     "div",
     { role: "row", class: isFolder ? "row folder" : "row" },
     element("div", { role: "gridcell", class: "select" }, element("label", {}, box)),
-    element("div", { role: "gridcell", class: "first" }, symbol, link, badges),
+    element("div", { role: "gridcell", class: "first" }, symbol, link, inlineCount, badges),
     ...Object.values(cells),
   );
   let title = null;
 
   function update(now) {
-    const { folder, words, open } = shown();
+    const { folder, words, open, hasOnlyBuckets } = shown();
     const name = shownPath(words.length > 0 ? path : path.slice(folder.length)) || "(no name)";
     if (title !== `${name}\n${words}`) {
       title = `${name}\n${words}`;
@@ -55,7 +56,10 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, 
     box.checked = isSelected(entry);
     row.setAttribute("aria-selected", box.checked);
     showBadges(badges, isFolder ? badgesOf(path) : protectionBadges(now.fate));
-    if (isFolder && isBucket(path)) setText(cells.changed, countOf(path));
+    if (isFolder && isBucket(path)) {
+      setText(cells.changed, hasOnlyBuckets ? countOf(path) : "");
+      setText(inlineCount, hasOnlyBuckets ? "" : countOf(path));
+    }
     if (isFolder) return setText(cells.size, sizeOf(path));
     loadFate(now);
     row.toggleAttribute("data-open", path === open);

@@ -51,6 +51,14 @@ export class FolderSizes {
     return `${path === this.#unfinished ? "over " : ""}${plural(this.#counts.get(path), "file")}`;
   }
 
+  bytesIn(path) {
+    return this.#sizes.get(path) ?? 0;
+  }
+
+  filesIn(path) {
+    return this.#counts.get(path) ?? 0;
+  }
+
   async #load() {
     this.#isStale = false;
     this.#dueAtMs = Infinity;

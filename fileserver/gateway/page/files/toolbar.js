@@ -46,22 +46,22 @@ export class Toolbar {
   }
 
   /** Offer what the user may do with a folder. */
-  show(folder, { isEmpty, isSearching, mayCreateBucket, mayDeleteBucket }) {
+  show(folder, { isEmpty, isMissing, isSearching, mayCreateBucket, mayDeleteBucket }) {
     const { rights, history } = this.#page;
     this.#folder = folder;
     const isTop = folder === "";
     const mayAdd = rights.mayAddTo(folder);
-    const mayChange = !isSearching && !isTop && rights.mayChange(folder);
+    const mayChange = !isSearching && !isTop && !isMissing && rights.mayChange(folder);
     const isOffered = {
       newBucket: mayCreateBucket && isTop,
       upload: mayAdd,
       undo: rights.mayChangeIn(folder) && !isSearching && history.keepsHistory,
-      history: !isSearching,
+      history: !isSearching && rights.mayReadIn(folder),
       uploadFolder: mayAdd,
       newFolder: mayAdd && !isTop,
       newFile: mayAdd,
       download: !isSearching && !isEmpty,
-      rename: mayChange && rights.mayAddTo(parentOf(folder)),
+      rename: mayChange && rights.mayRename(folder),
       move: mayChange && rights.mayMove(folder),
       deleteFolder: mayChange && !isBucket(folder),
       deleteFiles: mayChange && isBucket(folder) && !isEmpty,

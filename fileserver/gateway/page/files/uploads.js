@@ -3,7 +3,7 @@
 import { attempt } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
-import { complain } from "../past/undo.js";
+import { complain, withoutVersioning } from "../past/undo.js";
 import { whyInvalidPath } from "./paths.js";
 import { askToReplace } from "./questions.js";
 import { fileTarget } from "./requests.js";
@@ -21,8 +21,8 @@ export class Uploads {
   #beforeUnload = (event) => this.#running > 0 && event.preventDefault();
   #progress = new UploadProgress({ oncancel: () => this.#cancelAll(), onretry: (failed) => this.#retry(failed) });
 
-  constructor(servers, cluster, files) {
-    this.#page = { servers, cluster, files };
+  constructor(servers, cluster, files, kept) {
+    this.#page = { servers, cluster, files, kept };
     // A file that is dropped next to the target would replace the page.
     for (const type of ["dragover", "drop"]) addEventListener(type, (event) => event.preventDefault());
     addEventListener("beforeunload", this.#beforeUnload);
@@ -32,7 +32,7 @@ export class Uploads {
   choose(folder, { isFolder = false } = {}) {
     const input = element("input", { type: "file", multiple: true, webkitdirectory: isFolder });
     input.addEventListener("change", () => {
-      const chosen = [...input.files].map((file) => ({ file, path: folder + (file.webkitRelativePath || file.name) }));
+      const chosen = [...input.files].map((file) => ({ file, path: folder + relativePathOf(file) }));
       attempt(() => this.#add(chosen, folder));
     });
     input.click();
@@ -74,8 +74,9 @@ export class Uploads {
     const uploads = chosen
       .filter(({ path }) => !isLock(path) && !(path.endsWith("/") && present.has(path)))
       .map(({ file, path }) => ({ file, path, folder, version: present.get(path)?.version ?? null }));
-    const existing = uploads.filter(({ version }) => version !== null).map(({ path }) => path);
-    const answer = existing.length > 0 ? await askToReplace(existing) : "replace";
+    const existing = uploads.filter(({ version }) => version !== null);
+    const unkept = await withoutVersioning(this.#page, existing);
+    const answer = existing.length > 0 ? await askToReplace(existing.map(({ path }) => path), unkept) : "replace";
     const wanted = uploads.filter(({ version }) => version === null || answer === "replace");
     if (answer === null || wanted.length === 0) return;
     this.#progress.add(wanted);
@@ -148,6 +149,11 @@ export class Uploads {
     if (status >= 400 && !(status === 412 && (await files.has(path, file)))) throw new Error(explain(status));
     servers.noteEdit();
   }
+}
+
+/** Return the path of a chosen file. In the path that Chromium reports, the name's backslashes have become slashes. */
+function relativePathOf({ name, webkitRelativePath: path }) {
+  return path.slice(0, -name.length) + name;
 }
 
 /** Send a file, and return the status. XMLHttpRequest tells the progress of uploads, which fetch doesn't. */

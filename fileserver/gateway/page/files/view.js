@@ -26,7 +26,7 @@ import { FolderSizes } from "./sizes.js";
 import { Toolbar } from "./toolbar.js";
 
 const COLUMNS = { name: "Name", size: "Size", expiry: "Expires in", changed: "Modified" };
-/** How files are compared. Equal ones, and folders, stay in the order of their names. */
+/** How files are compared. Equal ones stay in the order of their names. */
 const ORDERS = {
   size: (one, other) => other.size - one.size,
   expiry: (one, other) => disappearsAtMs(one) - disappearsAtMs(other) || 0,
@@ -52,6 +52,7 @@ export class FilesView {
   #order = "name";
   #isReversed = false;
   #isOutage = false;
+  #hasOnlyBuckets = false;
   #closed = new AbortController();
   #search = element("input", {
     id: "search",
@@ -106,7 +107,7 @@ export class FilesView {
     }
     page.servers.addEventListener("edit", () => this.#folder === "" && this.#listing.reload(), { signal });
     const rows = {
-      shown: () => ({ folder: this.#folder, words: this.#words(), open: this.#open }),
+      shown: () => ({ folder: this.#folder, words: this.#words(), open: this.#open, hasOnlyBuckets: this.#hasOnlyBuckets }),
       isSelected: (entry) => this.#selection.has(entry),
       onselect: (entry, event) => {
         this.#selection.set(entry, event.target.checked, event.shiftKey);
@@ -172,7 +173,7 @@ export class FilesView {
       this.#listing?.close();
       this.#listing = this.#list(folder);
       this.#sizes?.close();
-      this.#sizes = new FolderSizes(this.#page, folder, () => this.list.refresh());
+      this.#sizes = new FolderSizes(this.#page, folder, () => (this.#order === "name" ? this.list.refresh() : this.#update()));
     }
     // Coming back from a file or a folder, the keyboard goes on from there.
     this.#wantedKey = keyOf(isFile ? { path, isFolder: false } : before);
@@ -282,7 +283,7 @@ export class FilesView {
     const { rights } = this.#page;
     const isAllowed = {
       download: () => true,
-      rename: ({ path }) => rights.mayMove(path) && rights.mayAddTo(parentOf(path)),
+      rename: ({ path }) => rights.mayRename(path),
       move: ({ path }) => rights.mayMove(path),
       remove: (entry) =>
         standsForBucket(entry) ? this.#bucketBar.rights.of(entry.path).mayDelete : rights.mayChange(entry.path),
@@ -316,8 +317,10 @@ export class FilesView {
     const entries = this.#sorted(isSearching ? listing.search(this.#search.value) : this.#entries());
     this.#isOutage = isOutage(this.#page);
     const problem = this.#isOutage ? "The cluster is unavailable." : (listing.problem ?? history.problem);
-    const isEmpty = entries.length === 0 && (listing.isComplete || problem !== null);
-    this.#showEmpty(isEmpty, isSearching, problem);
+    const mayBeMissing = entries.length === 0 && listing.isComplete && !isSearching && problem === null;
+    const isMissing = mayBeMissing ? this.#isMissing() : false;
+    const isEmpty = entries.length === 0 && (listing.isComplete || problem !== null) && isMissing !== null;
+    this.#showEmpty({ isEmpty, isMissing, isSearching, problem });
     this.#showColumns(!isSearching && this.#folder === "" && entries.every(({ isFolder }) => isFolder));
     this.list.set(entries);
     this.#selection.keepWithin(entries);
@@ -329,11 +332,20 @@ export class FilesView {
     if (problem) setText(this.#summary, isEmpty ? "" : `This list may be out of date. ${problem}`);
     else if (!listing.isComplete) setText(this.#summary, `Loading: ${count(listing.loaded)} so far…`);
     else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
-    const mayDeleteBucket = isBucket(this.#folder) && this.#may("remove", [this.#own]);
-    this.#toolbar.show(this.#folder, { isEmpty, isSearching, mayCreateBucket: this.#mayCreateBucket(), mayDeleteBucket });
+    const mayCreateBucket = this.#mayCreateBucket();
+    const mayDeleteBucket = isBucket(this.#folder) && !isMissing && this.#may("remove", [this.#own]);
+    this.#toolbar.show(this.#folder, { isEmpty, isMissing, isSearching, mayCreateBucket, mayDeleteBucket });
     this.#showTools();
     this.#showPath(isSearching);
-    this.#bucketBar.show(isSearching || !history.isReady || problem ? null : this.#folder);
+    this.#bucketBar.show(isSearching || !history.isReady || problem ? null : this.#folder, isMissing);
+  }
+
+  /** Return whether a folder without entries doesn't exist at all; null until that is known. */
+  #isMissing() {
+    const { settings } = this.#bucketBar;
+    if (this.#folder === "" || this.#listing.hasMarker || !this.#page.rights.mayRead(this.#folder)) return false;
+    if (!isBucket(this.#folder)) return true;
+    return settings.isAnswered ? !settings.covers(this.#folder) : null; // Its versions may be left.
   }
 
   /** Return the entries of the folder. The top level also has the buckets of which only versions are left. */
@@ -353,9 +365,17 @@ export class FilesView {
   #sorted(entries) {
     const [folders, files] = [entries.filter(({ isFolder }) => isFolder), entries.filter(({ isFolder }) => !isFolder)];
     if (this.#order !== "name") files.sort(ORDERS[this.#order]);
-    else if (this.#isReversed) folders.reverse();
+    const measure = this.#folderMeasure();
+    if (measure) folders.sort((one, other) => measure(other.path) - measure(one.path));
+    if (this.#isReversed && (measure || this.#order === "name")) folders.reverse();
     const otherFolders = folders.filter((entry) => !standsForBucket(entry));
     return folders.filter(standsForBucket).concat(otherFolders, this.#isReversed ? files.reverse() : files);
+  }
+
+  /** Return the function that gives a folder's value in the column that is sorted by; null if folders have none. */
+  #folderMeasure() {
+    if (this.#order === "size") return (path) => this.#sizes.bytesIn(path);
+    return this.#order === "changed" && this.#hasOnlyBuckets ? (path) => this.#sizes.filesIn(path) : null;
   }
 
   #showSelection() {
@@ -393,14 +413,14 @@ export class FilesView {
     fill(this.#path, isSearching ? element("span", {}, "Search in all folders") : parts);
   }
 
-  #showEmpty(isEmpty, isSearching, problem) {
+  #showEmpty({ isEmpty, isMissing, isSearching, problem }) {
     this.#empty.hidden = !isEmpty;
     this.list.element.hidden = isEmpty;
     this.#head.hidden = isEmpty;
     const { rights } = this.#page;
     const mayAdd = rights.mayAddTo(this.#folder);
     const ownFolders = rights.ownFolders.filter((folder) => folder.startsWith(this.#folder));
-    const kind = problem ?? (isSearching ? "search" : `folder ${mayAdd} ${ownFolders} ${this.#folder}`);
+    const kind = problem ?? (isSearching ? "search" : `folder ${isMissing} ${mayAdd} ${ownFolders} ${this.#folder}`);
     if (!isEmpty || this.#empty.dataset.shown === kind) return; // A button that is replaced can't be pressed.
     this.#empty.dataset.shown = kind;
     if (problem) {
@@ -411,6 +431,8 @@ export class FilesView {
     } else if (!mayAdd && ownFolders.length > 0) {
       const link = (folder) => element("a", { href: folderAddress(folder) }, shownPath(folder));
       fill(this.#empty, element("h2", {}, "No files"), element("p", {}, "You may add files here:"), ownFolders.map(link));
+    } else if (isMissing) {
+      fill(this.#empty, missingFolder(this.#folder, mayAdd));
     } else if (!mayAdd) {
       fill(this.#empty, element("h2", {}, "No files"), element("p", {}, "There is nothing here that you may read."));
     } else if (this.#folder !== "") {
@@ -424,8 +446,9 @@ export class FilesView {
     }
   }
 
-  /** Buckets have no expiry or date. They show their number of files in the last column. */
+  /** Buckets have no expiry or date. Unless files need the last column, it has their numbers of files. */
   #showColumns(hasOnlyBuckets) {
+    this.#hasOnlyBuckets = hasOnlyBuckets;
     this.element.classList.toggle("only-buckets", hasOnlyBuckets);
     setText(this.#columns.at(-1), hasOnlyBuckets ? "Files" : COLUMNS.changed);
   }
@@ -442,6 +465,15 @@ export class FilesView {
     this.list.reset();
     this.#update();
   }
+}
+
+/** Return what the address of a bucket or folder shows if there is none. */
+function missingFolder(folder, mayAdd) {
+  const creation = isBucket(folder) ? "Adding a file creates it, but doesn't turn on versioning." : "Adding a file creates it.";
+  return [
+    element("h2", {}, `There is no such ${isBucket(folder) ? "bucket" : "folder"}`),
+    element("p", {}, "It may have been deleted or renamed. ", mayAdd && creation),
+  ];
 }
 
 function standsForBucket({ path, isFolder }) {

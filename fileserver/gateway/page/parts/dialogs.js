@@ -89,24 +89,28 @@ function selectText(field) {
   else field.setSelectionRange(Number(selectFrom), Number(selectTo));
 }
 
-/** Show a notice for some seconds, or until the next one, with a button if `action` is `{text, run}`. */
+/** Show a notice for some seconds, or until the next one, with a button for each `action`: `{text, run}`, or a list. */
 export function notify(text, { action = null, isProblem = false } = {}) {
+  const actions = [action].flat().filter(Boolean);
   const close = () => notice.remove();
-  const run = () => {
-    close();
-    action.run();
+  const buttonFor = ({ text: caption, run }) => {
+    const onclick = () => {
+      close();
+      run();
+    };
+    return element("button", { onclick }, caption);
   };
   const notice = element(
     "div",
-    { class: `notice ${isProblem ? "bad" : action ? "" : "passing"}`, role: isProblem ? "alert" : "status" },
+    { class: `notice ${isProblem ? "bad" : actions.length > 0 ? "" : "passing"}`, role: isProblem ? "alert" : "status" },
     isProblem && icon("alert"),
     element("span", {}, text),
-    action && element("button", { onclick: run }, action.text),
+    actions.map(buttonFor),
     element("button", { class: "plain", "aria-label": "Close", onclick: close }, icon("close")),
   );
   dismissNotices();
   document.getElementById("notices").append(notice);
-  if (!isProblem) setTimeout(close, action ? NOTICE_WITH_ACTION_MS : NOTICE_MS);
+  if (!isProblem) setTimeout(close, actions.length > 0 ? NOTICE_WITH_ACTION_MS : NOTICE_MS);
 }
 
 /** Remove notices that only say what was done: something else is being done now. */
@@ -119,12 +123,13 @@ export function clearNotices() {
   document.getElementById("notices").replaceChildren();
 }
 
-/** Run something for the user, and say why if it fails. */
-export async function attempt(run) {
+/** Run something for the user, and say why if it fails. If it `canRepeat`, the user can do so after an outage. */
+export async function attempt(run, { canRepeat = false } = {}) {
   try {
     return await run();
   } catch (error) {
-    if (error.name !== "AbortError") notify(error.message, { isProblem: true });
+    const again = canRepeat && error.isTemporary && { text: "Try again", run: () => attempt(run, { canRepeat }) };
+    if (error.name !== "AbortError") notify(error.message, { isProblem: true, action: again });
     return undefined;
   }
 }

@@ -3,7 +3,7 @@
 import { Refused } from "../connection/servers.js";
 import { fateOf } from "../file/fate.js";
 import { someOf } from "../files/questions.js";
-import { Conflict, fileTarget, queryOf } from "../files/requests.js";
+import { Conflict, fileTarget, queryOf, versionOf } from "../files/requests.js";
 
 /**
  * @typedef {object} Rule
@@ -118,10 +118,10 @@ export class Kept {
     await this.#change("DELETE", `versions${queryOf({ prefix })}`);
   }
 
-  /** Return a file's current version, kept versions and kept deletions among its newest `count`, as changes. */
-  async versions(path, count, signal = null) {
+  /** Return a file's current version, kept versions and kept deletions among `count` from the `newest` on, as changes. */
+  async versions(path, count, signal = null, newest = null) {
     const found = [];
-    for (let before = null; found.length < count;) {
+    for (let before = newest && newest + 1; found.length < count;) {
       const target = fileTarget(path, { before, limit: Math.min(count, LISTED_AT_ONCE) }, "versions");
       const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD, signal });
       if (ok) found.push(...body.versions);
@@ -199,8 +199,8 @@ export class Kept {
   /**
    * Bring back a version of a file if it still has the `present` one, or with null doesn't exist.
    *
-   * @returns `{hasExpiry}`, and `isBackPermanent` if the file may have lost one; null if neither a rule nor the
-   *   history still has the version
+   * @returns the new `version` if it is known, `hasExpiry`, and `isBackPermanent` if the file may have lost one; null
+   *   if neither a rule nor the history still has the version
    * @throws {Conflict}
    * @throws {WouldLose} unless `allowsLoss`
    */
@@ -211,14 +211,14 @@ export class Kept {
       accept: [404, 412],
     });
     const expiresIn = headers.get("Expires-In");
-    if (ok) return { hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0" };
+    if (ok) return { version: versionOf({ headers }), hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0" };
     if (status === 404) return null;
     // A first try may have succeeded although its answer got lost.
     const content = await this.#files.readBlob(path, version);
     const current = await this.#files.info(path);
     if (content !== null && (await this.#files.has(path, content))) {
       const hasExpiry = Boolean(current?.expiresAtMs);
-      return { hasExpiry, isBackPermanent: present === null && !hasExpiry };
+      return { version: null, hasExpiry, isBackPermanent: present === null && !hasExpiry };
     }
     throw new Conflict(current?.version ?? null);
   }

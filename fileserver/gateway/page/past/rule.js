@@ -8,9 +8,18 @@ import { plural, size } from "../parts/format.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
 import { ruleFor } from "./requests.js";
 
+/** As in `rules.py`. */
+const [DAYS_MAX, VERSIONS_MAX] = [11_574_074, 10 ** 9];
+
+/** Return why versions can't be kept for so many days, or null. */
+export function whyTooManyDays(days) {
+  return days > DAYS_MAX ? `The maximum is ${plural(DAYS_MAX, "day")}.` : null;
+}
+
 /**
  * Return the `rule` that applies to a folder, its `own` one even if it has ended, whether it `hasInner` rules for
- * longer prefixes, the `locked` rule that protects it, and whether the user `isAdmin`.
+ * longer prefixes, whether the rules `keepAll` of its files, the `locked` rule that protects it, the rule with its
+ * `objectLock`, and whether the user `isAdmin`.
  */
 export async function loadRules({ kept }, folder, signal = null) {
   const { rules, isAdmin } = await kept.rules(folder, signal);
@@ -20,7 +29,10 @@ export async function loadRules({ kept }, folder, signal = null) {
   const hasInner = rules.some(({ prefix, state }) => state !== "ended" && prefix.length > folder.length);
   const covers = (prefix) => folder.startsWith(prefix);
   const locked = rules.findLast((each) => each.locked && covers(each.prefix) && !each.unlocked.some(covers));
-  return { rule, locked, own: rules.find(({ prefix }) => prefix === folder), hasInner, isAdmin };
+  const objectLock = rules.find((each) => each.object_lock && covers(each.prefix));
+  const hasGap = rules.some(({ prefix, state }) => state === "suspended" && prefix.length > folder.length);
+  const keepAll = rule?.state === "keeping" && !hasGap;
+  return { rule, locked, objectLock, own: rules.find(({ prefix }) => prefix === folder), hasInner, keepAll, isAdmin };
 }
 
 /** Say what is kept, what that costs, and what protects it. */
@@ -28,7 +40,7 @@ export function describeRules(rules, folder) {
   const { rule, locked } = rules;
   const sentences = [describeRule(rules, isBucket(folder) ? "bucket" : "folder")];
   if (rule?.state === "keeping" && locked) sentences.push(`They are protected ${describeLimits(locked)}, even from admins.`);
-  if (rule?.object_lock) sentences.push("The bucket has S3 Object Lock.");
+  if (rule?.object_lock) sentences.push("The bucket has S3 Object Lock, so versioning can't be turned off.");
   return sentences.join(" ");
 }
 
@@ -89,6 +101,7 @@ function confirmProtection({ state }, limits) {
 export async function changeRule({ kept, cluster }, folder, rules, { protects = false } = {}) {
   const own = rules.rule?.prefix === folder ? rules.rule : undefined;
   const days = numberField("days", rules.rule?.days, { placeholder: "For ever", autofocus: true });
+  const isProtected = Boolean(rules.locked || rules.objectLock);
   const versions = numberField("versions", rules.rule?.versions, { placeholder: "Any number" });
   const wasLocked = Boolean(own?.locked);
   const lock = element("input", { type: "checkbox", id: "lock", checked: wasLocked || protects, disabled: wasLocked });
@@ -102,11 +115,18 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     if (wasLocked && (numberIn(days) ?? Infinity) < (own.days ?? Infinity)) {
       return `The versions are protected ${describeLimits(own)}, so that period can only be lengthened.`;
     }
-    if (lock.checked && numberIn(versions) !== null) return "Protection keeps every version, so leave their number empty.";
-    return null;
+    if (rules.locked && (numberIn(days) ?? Infinity) < (rules.locked.days ?? Infinity)) {
+      return `The versions are protected ${describeLimits(rules.locked)}, so they can't be kept for less.`;
+    }
+    if ((lock.checked || isProtected) && numberIn(versions) !== null) {
+      return "Protection keeps every version, so leave their number empty.";
+    }
+    if (numberIn(versions) > VERSIONS_MAX) return `The maximum is ${plural(VERSIONS_MAX, "version")}.`;
+    return whyTooManyDays(numberIn(days));
   };
   const protection = "Protect the versions, so that not even admins can remove them";
-  const ending = own && !wasLocked ? [{ name: "end", text: "Turn off" }] : [];
+  const canEnd = own && !wasLocked && !own.object_lock;
+  const ending = canEnd ? [{ name: "end", text: "Turn off" }] : [];
   const pressed = await ask({
     title: `Versioning for ${shownPath(folder) || "all files"}`,
     content: [
@@ -116,7 +136,7 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
       days,
       element("label", { for: versions.id }, "Versions of each file"),
       versions,
-      element("p", { class: "hint" }, "Versions beyond these limits are removed for good. Turning it off removes none."),
+      element("p", { class: "hint" }, `Versions beyond these limits are removed for good.${canEnd ? " Turning it off removes none." : ""}`),
       element("label", { class: "choice" }, lock, protection),
     ],
     buttons: [...ending, { name: "save", text: "Save", kind: "main" }],

@@ -2,7 +2,7 @@
 
 import { withExpiryNotes } from "../file/expiry.js";
 import { folderOf, parentOf, shownPath } from "../files/paths.js";
-import { someOf } from "../files/questions.js";
+import { finalityWarning, someOf } from "../files/questions.js";
 import { ask, attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
@@ -39,11 +39,11 @@ export async function withoutVersioning({ kept }, files) {
 
 /** Return a notice's button that undoes some periods in turn, and passes the total to `report`; null for none. */
 export function undoAction(page, periods, report, options = {}) {
-  const run = () =>
-    attempt(async () => {
-      const total = await undoAll(page, periods, options);
-      if (total !== null) report(total);
-    });
+  const undo = async () => {
+    const total = await undoAll(page, periods, options);
+    if (total !== null) report(total);
+  };
+  const run = () => attempt(undo, { canRepeat: true }); // The notice with the button is gone by then.
   return periods.length > 0 ? { text: "Undo", run } : null;
 }
 
@@ -185,9 +185,10 @@ async function confirmUndo(page, { path, version, what }) {
   const others =
     "Files that were changed in the same step, as in a rename, return to their earlier state too. " +
     "Any that this step created are deleted. Later changes are never overwritten.";
+  const mayBeFinal = what !== "delete" && (await withoutVersioning(page, [{ path }])).length > 0;
   const pressed = await ask({
     title: `Undo version ${version}?`,
-    content: [element("p", {}, effect), element("p", { class: "hint" }, others)],
+    content: [element("p", {}, effect), element("p", { class: "hint" }, others), mayBeFinal ? finalityWarning("this file") : ""],
     buttons: [{ name: "undo", text: deletes ? "Undo and delete" : "Undo", kind: deletes ? "danger" : "main" }],
   });
   return pressed !== null;

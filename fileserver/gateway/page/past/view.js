@@ -1,11 +1,12 @@
 /** The history of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
 
-import { fileAddress, folderAddress, pastAddress } from "../addresses.js";
+import { folderAddress, pastAddress, versionAddress } from "../addresses.js";
 import { notifyBack, withExpiryNotes } from "../file/expiry.js";
 import { protectionBadges } from "../file/fate.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
 import { naturalOrder, parentOf, shownPath } from "../files/paths.js";
+import { finalityWarning } from "../files/questions.js";
 import { badgeList, showBadges } from "../parts/badges.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
@@ -113,7 +114,7 @@ export class PastView {
       await this.#page.rights.ready;
       signal.throwIfAborted();
       this.#showRules(rules);
-      await (this.#at ? this.#showState(rules.rule, signal) : this.#showDeleted(signal));
+      await (this.#at ? this.#showState(signal) : this.#showDeleted(signal));
     } catch (error) {
       if (signal.aborted) return;
       if (error instanceof Unknown) this.#showUnknown(error.since, rules.rule);
@@ -181,7 +182,7 @@ export class PastView {
     notifyBack(this.#page, path, `Undid the deletion of ${shownPath(path)}`, reverted);
   }
 
-  async #showState(rule, signal) {
+  async #showState(signal) {
     const [folder, entries] = [this.#folder, []];
     const askedMs = /^\d+$/.test(this.#at) ? null : Date.parse(this.#at);
     this.#showTime(askedMs);
@@ -197,7 +198,7 @@ export class PastView {
     const note = unknown ? `. ${describeUnknown(unknown)}` : "";
     setText(this.#summary, `${plural(entries.length, "item")} at ${when}${note}`);
     if (!this.#page.rights.mayChange(folder)) return;
-    this.#offer("Revert the folder to this", () => this.#revert(folder, instant.version, when, rule, unknown));
+    this.#offer("Revert the folder to this", () => this.#revert(folder, instant.version, when, unknown));
   }
 
   #showUnknown(since, rule) {
@@ -211,19 +212,19 @@ export class PastView {
     );
   }
 
-  async #revert(folder, version, when, rule, unknown) {
+  async #revert(folder, version, when, unknown) {
     const { kept } = this.#page;
-    const hint =
-      rule?.state === "keeping"
-        ? "Versioning keeps what is replaced, so you can undo this."
-        : "Versioning is off, so it may be impossible to undo this.";
+    const { keepAll, hasInner } = await loadRules(this.#page, folder);
+    const hint = keepAll
+      ? element("p", { class: "hint" }, "Versioning keeps what is replaced, so you can undo this.")
+      : finalityWarning(hasInner ? "parts of this folder" : "this folder");
     const pressed = await ask({
       title: `Revert ${shownPath(folder) || "all files"}?`,
       content: [
         element("p", {}, `All files, also in subfolders, become what they were at ${when}.`),
         element("p", {}, DISCARDS),
         ...(unknown ? [element("p", {}, `${describeUnknown(unknown)} These files stay as they are.`)] : []),
-        element("p", { class: "hint" }, hint),
+        hint,
       ],
       buttons: [{ name: "revert", text: "Revert", kind: "danger" }],
     });
@@ -267,7 +268,7 @@ export class PastView {
   #row(entry) {
     const { path, isFolder, atMs } = entry;
     const name = shownPath(path.slice(this.#at ? parentOf(path).length : this.#folder.length)) || "(no name)";
-    const href = isFolder ? pastAddress(path, this.#at) : fileAddress(path, "history");
+    const href = isFolder ? pastAddress(path, this.#at) : versionAddress(path, entry.version);
     const cell = (kind, ...content) => element("div", { role: "gridcell", class: kind }, content);
     const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) }, name);
     const button = this.#at

@@ -11,14 +11,16 @@ import { showSecrets } from "./secrets.js";
 
 const OUTSIDERS = "Everybody who isn't signed in";
 const OVERLAPS = { "At once": 0, "In 1 hour": 3600, "In 1 day": 86400, "In 7 days": 7 * 86400 };
+const ONLY_ADMIN = "This is the only admin of all files. Make another user one first.";
 const BACKUPS = "taking backups, which only quintet-fs users change can allow again";
 
 /** Ask for a new user, create it, and show its secrets. The first one becomes the page's own user. */
-export async function addUser({ users, buckets, login, servers }, isFirst) {
+export async function addUser(page, isFirst) {
+  const { users, login, servers } = page;
   const properties = { autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
   const field = element("input", { id: "new-user", ...properties });
   const name = () => field.value.trim();
-  const editor = new PermissionEditor(buckets, [isFirst ? ADMIN_OF_ALL : { level: "write", prefix: null }]);
+  const editor = new PermissionEditor(page, [isFirst ? ADMIN_OF_ALL : { level: "write", prefix: null }]);
   const wantsKey = element("input", { type: "checkbox", checked: true });
   let added = null;
   const run = async () => {
@@ -76,9 +78,12 @@ function confirmPublic(permissions) {
   return confirmDanger("Give everybody access?", "Give access", [text]);
 }
 
-export async function editPermissions({ users, buckets, rights }, user) {
-  const editor = new PermissionEditor(buckets, user.permissions);
-  const losesAdmin = () => user.isOwn && !covers(editor.permissions, ADMIN_OF_ALL);
+export async function editPermissions(page, user) {
+  const { users, rights } = page;
+  const editor = new PermissionEditor(page, user.permissions);
+  const isLostAdmin = (old) => old.level === "admin" && !covers(editor.permissions, old);
+  const losesAdmin = () => user.isOwn && user.permissions.some(isLostAdmin);
+  const leavesNoAdmin = () => user.isOnlyAdmin && !covers(editor.permissions, ADMIN_OF_ALL);
   let changed = null;
   const run = async () => {
     const lost = user.permissions.filter((old) => !covers(editor.permissions, old)).map(describePermission);
@@ -94,7 +99,7 @@ export async function editPermissions({ users, buckets, rights }, user) {
     kind: "wide",
     content: [editor.element],
     buttons: [{ name: "save", text: "Save", kind: "main" }],
-    check: () => editor.whyInvalid(),
+    check: () => editor.whyInvalid() ?? (leavesNoAdmin() ? ONLY_ADMIN : null),
     run,
   });
   if (!pressed) return;

@@ -6,7 +6,7 @@ import { count, exactTime } from "../parts/format.js";
 import { labelledButton } from "../parts/icons.js";
 import { Menu, menuItem } from "../parts/menu.js";
 import { addUser, editPermissions, issueKey, issueToken, removeUser, revoke } from "./actions.js";
-import { describePermission } from "./permissions.js";
+import { ADMIN_OF_ALL, covers, describePermission } from "./permissions.js";
 import { ANYONE } from "./requests.js";
 
 const SHOWN_MAX = 50;
@@ -63,7 +63,9 @@ export class UserList {
     const found = await users.list(this.#signal);
     const own = await login.user(servers); // Only now, because the first request can make the user sign in.
     if (load !== this.#loads) return;
-    this.#users = found.map((user) => ({ ...user, isOwn: user.name === own.name }));
+    const admins = found.filter(({ name, permissions }) => name !== ANYONE && covers(permissions, ADMIN_OF_ALL));
+    const onlyAdmin = admins.length === 1 ? admins[0] : null;
+    this.#users = found.map((user) => ({ ...user, isOwn: user.name === own.name, isOnlyAdmin: user === onlyAdmin }));
     this.#render();
   }
 
@@ -108,7 +110,7 @@ export class UserList {
       signsIn && item("key", "New S3 key", issueKey),
       signsIn && item("user", "New token", issueToken),
       signsIn && hasRevocable && item("close", "Revoke key and links", revoke),
-      item("trash", "Remove", removeUser),
+      !user.isOnlyAdmin && item("trash", "Remove", removeUser),
     ];
     const permissions = [
       ...user.permissions.map(describePermission),

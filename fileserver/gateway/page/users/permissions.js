@@ -1,6 +1,7 @@
 /** A user's permissions, `{level, prefix}` each: how they are shown, compared and edited. */
 
 import { asFolder, shownPath, starred } from "../files/paths.js";
+import { someOf } from "../files/questions.js";
 import { Combobox } from "../parts/combobox.js";
 import { element, setText } from "../parts/elements.js";
 import { icon, iconButton } from "../parts/icons.js";
@@ -32,6 +33,8 @@ export class PermissionEditor {
   #rows = new Map();
   /** Null until they are known. */
   #buckets = null;
+  /** The prefixes within which the user may grant access. */
+  #administered;
   #list = element("ul", {});
   #add = element(
     "button",
@@ -47,7 +50,8 @@ export class PermissionEditor {
     this.#add,
   );
 
-  constructor(buckets, permissions) {
+  constructor({ buckets, rights }, permissions) {
+    this.#administered = rights.administered;
     for (const permission of permissions) this.#addRow(permission);
     this.#offerBuckets(buckets).catch(() => {}); // Their names can still be typed.
   }
@@ -64,10 +68,20 @@ export class PermissionEditor {
   whyInvalid() {
     const fields = [...this.#rows.values()].map(({ place }) => place.input);
     if (fields.some((field) => prefixIn(field) === null)) {
-      return `Choose a bucket or ${ALL_FILES} for each permission, or remove the empty one.`;
+      return `Choose ${this.#choiceKinds} for each permission, or remove the empty one.`;
     }
     const mistaken = fields.find((field) => !isUnchanged(field) && /^(s3:\/\/|\s|\/*\*$)|\s$/.test(field.value));
-    return mistaken ? `"${mistaken.value}" isn't a folder. Choose a bucket, or write a folder like photos/2026/.` : null;
+    if (mistaken) return `"${mistaken.value}" isn't a folder. Choose a bucket, or write a folder like photos/2026/.`;
+    const isForeign = fields.some((field) => !isUnchanged(field) && !this.#mayGrant(prefixIn(field)));
+    return isForeign ? `You can only grant access within ${someOf(this.#administered.map(starred))}.` : null;
+  }
+
+  #mayGrant(prefix) {
+    return this.#administered.some((own) => prefix.startsWith(own));
+  }
+
+  get #choiceKinds() {
+    return this.#mayGrant("") ? `a bucket or ${ALL_FILES}` : "a bucket";
   }
 
   #addRow(permission) {
@@ -96,11 +110,12 @@ export class PermissionEditor {
     return level;
   }
 
-  /** Return the buckets, and then all files, so that the first choice is never the widest one. */
+  /** Return what the user may grant. All files come last, so that the first choice is never the widest one. */
   #choices() {
+    const folders = new Set([...(this.#buckets ?? []), ...this.#administered.filter((own) => own.endsWith("/"))]);
     // In a permission, a%20b/ stands for the bucket "a b".
-    const unambiguous = (this.#buckets ?? []).filter((bucket) => !/%[0-9A-F]{2}/.test(bucket));
-    return [...unambiguous, ALL_FILES];
+    const unambiguous = [...folders].filter((folder) => !/%[0-9A-F]{2}/.test(folder));
+    return this.#mayGrant("") ? [...unambiguous, ALL_FILES] : unambiguous.filter((folder) => this.#mayGrant(folder));
   }
 
   async #offerBuckets(buckets) {
@@ -112,7 +127,7 @@ export class PermissionEditor {
   }
 
   #describe(level, prefix) {
-    if (prefix === null) return `Choose a bucket or ${ALL_FILES}, or type a folder.`;
+    if (prefix === null) return `Choose ${this.#choiceKinds}, or type a folder.`;
     if (prefix === "") return `${MEANINGS[level]} the files in every bucket.`;
     if (!prefix.endsWith("/")) return `${MEANINGS[level]} every path that starts with ${prefix}, such as ${prefix}-old/.`;
     const isUnknown = this.#buckets?.some((bucket) => prefix.startsWith(bucket)) === false;

@@ -37,7 +37,8 @@ SIZED_FILES_MAX: Final = 100_000
 async def rights(_request: Request, upstream: Upstream) -> Response:
     """Answer ``GET /rights``."""
     found: Mapping[str, Any] = (await upstream.ask(queries.GetRights(), Status)).values
-    paths = {level: [shown_path(each.encode()) for each in found[level]] for level in ("read", "write")}
+    levels = found.keys() & {"read", "write", "admin"}  # During an upgrade, the answer may lack "admin".
+    paths = {level: [shown_path(each.encode()) for each in found[level]] for level in sorted(levels)}
     return json_response({**found, **paths}, "no-store")
 
 
@@ -91,6 +92,8 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
     answers = await asyncio.gather(*map(ask, others))
     picture = combine({status.id: own} | dict(zip(others, answers, strict=True)))
     picture["clients"] = [*filter(is_active, picture["clients"])]
+    picture["folders"] = [each | {"folder": shown_path(each["folder"].encode())} for each in picture["folders"]]
+    picture["locks"] = [each | {"path": shown_path(each["path"].encode())} for each in picture["locks"]]
     public = rule_set_in(await upstream.call(queries.ListRules())).summarized_permissions()
     picture["public"] = [{"level": level.decode(), "prefix": shown_path(at)} for level, at in public]
     picture["quotas"] = [*map(quota_item, (await upstream.ask(queries.ListQuotas(), Quotas)).quotas)]

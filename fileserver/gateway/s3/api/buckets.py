@@ -193,7 +193,10 @@ async def create_if_missing(call: S3Call) -> Creation:
 
 def _check_name(bucket: str) -> None:
     if not is_valid_bucket_name(bucket):
-        why = "The name of a bucket has 3 to 63 lower-case letters, digits, dots and hyphens."
+        why = (
+            "The name of a bucket has 3 to 63 lower-case letters, digits, dots and hyphens. It starts and ends with a "
+            "letter or a digit, has one on both sides of each dot, and doesn't look like an IP address."
+        )
         raise S3Error("InvalidBucketName", why, BucketName=bucket)
 
 

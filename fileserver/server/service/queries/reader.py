@@ -430,6 +430,7 @@ class Reader:
             {
                 "read": [each.decode(errors="replace") for each in rights.read],
                 "write": [each.decode(errors="replace") for each in rights.write],
+                "admin": [each.decode(errors="replace") for each in rights.admin],
                 "anyone_reads": [each.decode(errors="replace") for each in open_to_all],
                 "is_admin": rights.has_all,
                 "is_signed_out": bool(users) and not name,
