@@ -58,7 +58,7 @@ def test_a_revert_with_versioning_can_be_undone_even_after_an_outage(page, clien
     expect(page.get_by_text("is as it was")).to_be_visible()
     page.context.set_offline(True)
     button(page, "Undo").click()
-    expect(page.get_by_role("alert")).to_contain_text("No server can be reached")
+    expect(page.get_by_role("alert").filter(has=button(page, "Try again"))).to_contain_text("No server can be reached")
     page.context.set_offline(False)
     expect(page.locator("#connection")).to_contain_text("Connected")
     button(page.locator("#notices"), "Try again").click()

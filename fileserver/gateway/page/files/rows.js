@@ -59,6 +59,7 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, 
     if (isFolder && isBucket(path)) {
       setText(cells.changed, hasOnlyBuckets ? countOf(path) : "");
       setText(inlineCount, hasOnlyBuckets ? "" : countOf(path));
+      inlineCount.dataset.size = sizeOf(path);
     }
     if (isFolder) return setText(cells.size, sizeOf(path));
     loadFate(now);
