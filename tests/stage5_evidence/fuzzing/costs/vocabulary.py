@@ -96,7 +96,7 @@ _VALUES: Final = {
 _OWN_VALUES: Final = {
     **{word: {"exptime": ("60", "keep")} for word in ("write", "cas")},
     "incr": {"name": ("d/counter", EACH_FILE)},
-    "lifecycle": {"numbytes": ("<rules>",)},
+    "lifecycle": {"numbytes": ("<rules>",), "checksum": ("0",)},
     "set-bucket": {"numbytes": ("<bucket>",)},
     "set-locks": {"numbytes": ("<spans>",)},
     "tag": {"numbytes": ("<tags>",)},
