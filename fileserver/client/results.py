@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import lru_cache
+from itertools import starmap
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import attrs
@@ -310,28 +311,44 @@ class Summary:
     warnings: list[str] = attrs.Factory(list)
 
 
+class _UnfinishedFileInfo(FileInfo):
+    """A `FileInfo` whose fields can still be assigned, which is ten times as fast as what a frozen class has to do."""
+
+    __slots__ = ()
+    __init__ = object.__init__
+    __setattr__ = object.__setattr__
+    __delattr__ = object.__delattr__
+
+
 def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
-    """Return the result for a file or folder in a reply with details."""
-    seconds = file.deadline_us // MICROSECONDS
-    attributes = dict(file.attributes)
-    identity = file.identity
-    name = returned_name(name)
-    modified = date_of(file.modified_us)
-    return FileInfo(
-        name, file.version, file.size, seconds, modified, attributes, identity=identity, **_set_fields(fate)
-    )
+    """Return the result for a file or folder in a reply with details. Listings run this for each file."""
+    version, deadline_us, size, _, attributes, modified_us, origin = file
+    info: Any = _UnfinishedFileInfo()
+    info.name = returned_name(name) if _PERCENT in name else name
+    info.version = version
+    info.size_bytes = size
+    info.expires_in_seconds = deadline_us // MICROSECONDS
+    info.modified = date_of(modified_us)
+    info.attributes = dict(attributes) if attributes else {}
+    info.identity = file.identity if origin else version
+    for field, value in _fields_of(fate):
+        setattr(info, field, value)
+    info.__class__ = FileInfo
+    return info  # type: ignore[no-any-return]
 
 
 @lru_cache(maxsize=64)
-def _set_fields(fate: Fate) -> dict[str, Any]:
-    return {field.name: value for field in FATE_FIELDS if (value := getattr(fate, field.name))}
+def _fields_of(fate: Fate) -> list[tuple[str, Any]]:
+    return [(field.name, getattr(fate, field.name)) for field in FATE_FIELDS]
 
 
 def described_files(pages: Iterable[FilePage]) -> Iterator[FileInfo]:
     """Yield the results for the files and folders of a listing with details."""
     for page in pages:
-        for name, file in page.files:
-            yield described(name, file, page.fates.get(name, NO_FATE))
+        if page.fates:
+            yield from (described(name, file, page.fates.get(name, NO_FATE)) for name, file in page.files)
+        else:
+            yield from starmap(described, page.files)
 
 
 def watched(event: Event, *, ends_transaction: bool) -> Change:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from functools import partial
+from functools import lru_cache, partial
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -147,6 +147,7 @@ def describe_timestamp(number: int) -> str:
     return f"the expiry {number} is a Unix timestamp: pass the seconds from now, such as 3600 for an hour"
 
 
+@lru_cache(maxsize=256)  # The files of one transaction share their date.
 def date_of(date_us: int) -> datetime | None:
     """Return a date in UTC; None for 0."""
     return EPOCH + min(date_us, DATE_US_MAX) * MICROSECOND if date_us > 0 else None

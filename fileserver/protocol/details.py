@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 from codecs import BOM_UTF8
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
 from itertools import repeat
 from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
-from fileserver.model.answers import Details, FilePage
+from fileserver.model.answers import Details, FilePage, VersionPage
 from fileserver.model.attributes.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -38,6 +38,7 @@ from fileserver.model.keeping.kept import (
     RetentionMode,
     Version,
     VersionKind,
+    as_version,
     exptime_for,
 )
 from fileserver.model.names import path_of
@@ -60,9 +61,18 @@ _KINDS: Final = {
     (False, True): VersionKind.RECENT_DELETION,
 }
 """By the keys ``kept`` and ``deleted``."""
+_KIND_MEMBERS: Final = {
+    VersionKind.CURRENT: "",
+    VersionKind.KEPT: ', "kept": true',
+    VersionKind.TOMBSTONE: ', "deleted": true, "kept": true',
+    VersionKind.RECENT: "",
+    VersionKind.RECENT_DELETION: ', "deleted": true',
+}
 _FATE_KEYS: Final = tuple(field.name for field in FATE_FIELDS)
 _LITERALS: Final = {None: "null", False: "false", True: "true"}
-_encode_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+_PLAIN_KEYS: Final = 7
+"""How many keys each file's description has. Only those with more can have an origin or a fate."""
+_PERCENT: Final = ord("%")
 _decode_json: Final = json.JSONDecoder().decode
 
 
@@ -74,9 +84,17 @@ def _in_one_line(text: str) -> str:
 
 
 def format_date(date_us: int) -> str | None:
-    """Return a date as RFC 3339 has it; None for 0."""
+    """Return a date in RFC 3339 format; None for 0."""
+    return encode_date(date_us)[1:-1] if date_us > 0 else None
+
+
+@lru_cache(maxsize=256)  # The files of one transaction share their date.
+def encode_date(date_us: int) -> str:
+    """Return `format_date` as a JSON value."""
+    if date_us <= 0:
+        return "null"
     seconds, fraction = divmod(min(date_us, DATE_US_MAX), MICROSECONDS)
-    return f"{_format_seconds(seconds)}.{fraction:06}Z" if date_us > 0 else None
+    return f'"{_format_seconds(seconds)}.{fraction:06}Z"'
 
 
 @lru_cache(maxsize=256)
@@ -88,18 +106,23 @@ def encode_attributes(attributes: Attributes, *, is_request: bool = False) -> by
     """Return a JSON object in one line."""
     if not attributes:
         return b"{}"
-    hidden = _REFUSED if is_request else _UNSHOWN
+    return _in_one_line(_object_of(attributes, _REFUSED if is_request else _UNSHOWN)).encode()
+
+
+def _object_of(attributes: Attributes, hidden: Container[str]) -> str:
     pairs = [f"{_quoted(key)}: {_quoted(text)}" for key, text in attributes if key not in hidden]
-    return b"{%b}" % _in_one_line(", ".join(pairs)).encode()
+    return f"{{{', '.join(pairs)}}}"
 
 
 def encode_attributes_of(file: File) -> bytes:
     """Return the attributes that a reply shows for a file."""
-    if not file.origin:
-        return encode_attributes(file.attributes)
+    return encode_attributes(_shown_attributes(file) if file.origin else file.attributes)
+
+
+def _shown_attributes(file: File) -> Attributes:
     from fileserver.model.locks.lock_marks import shown_attributes  # noqa: PLC0415 - clients don't need it
 
-    return encode_attributes(shown_attributes(file.attributes, file.origin))
+    return shown_attributes(file.attributes, file.origin)
 
 
 def parse_attributes(encoded: bytes) -> Attributes:
@@ -130,22 +153,29 @@ def attributes_of(values: Any) -> Attributes:
     return attributes
 
 
-def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE, *, with_renamed: bool = True) -> bytes:
+def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE) -> bytes:
     """Return a file or `FOLDER` as a JSON object in one line."""
+    return _in_one_line(f"{{{_members_of(name, file, clock_us, fate, with_renamed=True)}}}").encode()
+
+
+def _members_of(name: Name, file: File, clock_us: int, fate: Fate, *, with_renamed: bool) -> str:
+    """Return the members of a file's JSON object. Listings run this for each file, so a plain one takes few calls."""
+    version, deadline_us, size, _, attributes, modified_us, origin = file
     quoted_name = _quoted(name.decode("utf-8", "replace"))
-    path = path_of(name)
-    quoted_path = quoted_name if path is name else _quoted(path.decode("utf-8", "replace"))
-    names = _in_one_line(f'"name": {quoted_name}, "path": {quoted_path}')
-    if not file.version:
-        return f'{{{names}, "folder": true}}'.encode()
-    modified = format_date(file.modified_us)
-    origin = _encode_origin(file.origin, with_renamed=with_renamed) if file.origin else ""
-    fate_members = "" if fate is NO_FATE else encode_fate(fate)
+    quoted_path = _quoted(path_of(name).decode("utf-8", "replace")) if _PERCENT in name else quoted_name
+    if not version:
+        return f'"name": {quoted_name}, "path": {quoted_path}, "folder": true'
+    optional = ""
+    if origin:
+        optional = _encode_origin(origin, with_renamed=with_renamed)
+        attributes = _shown_attributes(file)
+    if fate is not NO_FATE:
+        optional += encode_fate(fate)
     return (
-        f'{{{names}, "version": {file.version}, "size": {file.size}, '
-        f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_quoted(modified) if modified else "null"}, '
-        f'{origin}{fate_members}"attributes": '
-    ).encode() + b"%b}" % encode_attributes_of(file)
+        f'"name": {quoted_name}, "path": {quoted_path}, "version": {version}, "size": {size}, '
+        f'"expires_in": {file.exptime(clock_us) if deadline_us else "null"}, "modified": {encode_date(modified_us)}, '
+        f'{optional}"attributes": {_object_of(attributes, _UNSHOWN) if attributes else "{}"}'
+    )
 
 
 def _encode_origin(packed: PackedOrigin, *, with_renamed: bool) -> str:
@@ -188,23 +218,38 @@ def parse_entry(line: bytes) -> Details:
 
 def encode_entries(page: FilePage) -> bytes:
     """Return a line for each file or folder of a listing."""
+    clock_us = page.clock_us
     fates = page.fates
-    lines = []
-    for name, file in page.files:
-        fate = fates.get(name, NO_FATE) if fates else NO_FATE
-        lines.append(encode_entry(name, file, page.clock_us, fate, with_renamed=False) + b"\n")
-    return b"".join(lines)
+    return _lines_of(
+        [
+            _members_of(name, file, clock_us, fates.get(name, NO_FATE) if fates else NO_FATE, with_renamed=False)
+            for name, file in page.files
+        ]
+    )
+
+
+def _lines_of(objects: list[str]) -> bytes:
+    """Return a line for each JSON object, given its members."""
+    if not objects:
+        return b""
+    return b"{%b}\n" % _in_one_line("}\n{".join(objects)).encode()
+
+
+def _objects_in(lines: bytes) -> list[Any]:
+    """Return the JSON value in each line. Decoding them together is several times faster. Raises ValueError."""
+    text = lines.decode()
+    values: list[Any] = _decode_json("[" + text.replace("\n", ",") + "]")
+    if len(values) != text.count("\n") + 1:
+        raise ValueError("each line must describe one file")
+    return values
 
 
 def parse_entries(lines: bytes) -> FilePage:
     """Return what `encode_entries` was given, from lines without the last line end. Raises ValueError."""
     try:
-        text = lines.decode()
-        entries = _decode_json("[" + text.replace("\n", ",") + "]")
-        if len(entries) != text.count("\n") + 1:
-            raise ValueError("each line must describe one file")
+        entries = _objects_in(lines)
         files = [*map(_entry_in, entries)]
-        if not mentions_fate(text):
+        if max(map(len, entries)) <= _PLAIN_KEYS:
             return FilePage(files, 0)
         fates = zip(files, map(fate_in, entries), strict=True)
         return FilePage(files, 0, {name: fate for (name, _), fate in fates if fate is not NO_FATE})
@@ -216,84 +261,109 @@ def _entry_in(values: Any) -> tuple[Name, File]:
     name = values["name"].encode()
     if values.get("folder"):
         return name, FOLDER
-    modified_us = _microseconds(values["modified"]) if values["modified"] else 0
-    deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
-    attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
-    origin = _origin_in(values)
-    return name, as_file(
-        (int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us, origin)
+    modified = values["modified"]
+    expires_in = values["expires_in"]
+    attributes = values["attributes"]
+    stored = (
+        int(values["version"]),
+        int(expires_in) * MICROSECONDS if expires_in else 0,
+        int(values["size"]),
+        b"",
+        attributes_of(attributes) if attributes else (),
+        _microseconds(modified) if modified else 0,
+        _origin_in(values) if len(values) > _PLAIN_KEYS else (),
     )
+    return name, as_file(stored)
 
 
 def encode_version(version: Version, clock_us: int) -> bytes:
     """Return a version as `encode_entry` does, with more keys. Those that would be false or unknown are left out."""
-    entry = encode_entry(version.name, version.file, clock_us, version.fate)
-    kind = version.kind
-    if kind is VersionKind.FOLDER:
-        return entry
-    optional = {
-        "deleted": version.is_deletion,
-        "kept": kind in (VersionKind.KEPT, VersionKind.TOMBSTONE),
-        "latest": version.is_latest,
-        "since": format_date(version.since_us),
-        "replaced": format_date(version.replaced_us),
-        "null": version.is_null,
-        "id": version.id if version.id != version.file.version else None,
-    }
-    more: dict[str, object] = {"client": version.client.decode("utf-8", "replace") or None}
-    more |= {key: value for key, value in optional.items() if value}
+    return _in_one_line(f"{{{_members_of_version(version, clock_us)}}}").encode()
+
+
+def encode_versions(page: VersionPage) -> bytes:
+    """Return a line for each version of a listing."""
+    return _lines_of([_members_of_version(each, page.clock_us) for each in page.versions])
+
+
+def _members_of_version(version: Version, clock_us: int) -> str:
+    members = _members_of(version.name, version.file, clock_us, version.fate, with_renamed=True)
+    if version.kind is VersionKind.FOLDER:
+        return members
+    client = _quoted(version.client.decode("utf-8", "replace")) if version.client else "null"
+    members += f', "client": {client}{_KIND_MEMBERS[version.kind]}'
+    if version.is_latest:
+        members += ', "latest": true'
+    if version.since_us > 0:
+        members += f', "since": {encode_date(version.since_us)}'
+    if version.replaced_us > 0:
+        members += f', "replaced": {encode_date(version.replaced_us)}'
+    if version.is_null:
+        members += ', "null": true'
+    if version.id not in (0, version.file.version):
+        members += f', "id": {version.id}'
     if version.ttl_seconds != UNRECORDED:
-        more["ttl"] = exptime_for(version.ttl_seconds)
-    if version.protection.mode:
-        more["retention"] = version.protection.mode.name.lower()
-        more["retain_until"] = format_date(version.protection.until_us)
-    if version.protection.is_held and not version.fate.legal_hold:  # Some replies have no fates.
-        more["legal_hold"] = True
+        members += f', "ttl": {exptime_for(version.ttl_seconds)}'
+    if version.protection != UNPROTECTED:
+        members += _encode_protection(version.protection, version.fate)
     if version.clock_us:
-        more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
-    return b"%b, %b" % (entry[:-1], _in_one_line(_encode_json(more)).encode()[1:])
+        members += f', "age": {max(clock_us - version.clock_us, 0) // MICROSECONDS}'
+    return members
+
+
+def _encode_protection(protection: Protection, fate: Fate) -> str:
+    """Return the members of a JSON object, each after a comma."""
+    members = ""
+    if protection.mode:
+        members = f', "retention": "{protection.mode.name.lower()}", "retain_until": {encode_date(protection.until_us)}'
+    if protection.is_held and not fate.legal_hold:  # Some replies have no fates.
+        members += ', "legal_hold": true'
+    return members
 
 
 def parse_version(line: bytes) -> Version:
     """Return what `encode_version` was given, for the clock 0. Raises ValueError."""
     try:
-        values = json.loads(line.decode())
-        name, file = _entry_in(values)
-        if not file.version:
-            return Version(name, VersionKind.FOLDER, file, 0)
-        is_latest = bool(values.get("latest"))
-        kind = _KINDS[bool(values.get("kept")), bool(values.get("deleted"))]
-        if is_latest and kind is VersionKind.RECENT:
-            kind = VersionKind.CURRENT
-        clock_us = 0
-        if "age" in values:
-            clock_us = -int(values["age"]) * MICROSECONDS - 1  # Never 0, which means unknown.
-        ttl_seconds = UNRECORDED
-        if "ttl" in values:
-            ttl_seconds = int(values["ttl"]) or FOREVER
-        protection = UNPROTECTED
-        if "retention" in values:
-            protection = Protection(RetentionMode[values["retention"].upper()], _microseconds(values["retain_until"]))
-        fate = fate_in(values)
-        if fate.legal_hold:
-            protection = protection._replace(is_held=True)
-        return Version(
-            name,
-            kind,
-            file,
-            id=int(values.get("id", file.version)),
-            client=(values["client"] or "").encode(),
-            is_null=bool(values.get("null")),
-            is_latest=is_latest,
-            replaced_us=_microseconds(values["replaced"]) if "replaced" in values else 0,
-            clock_us=clock_us,
-            since_us=_microseconds(values["since"]) if "since" in values else 0,
-            ttl_seconds=ttl_seconds,
-            protection=protection,
-            fate=fate,
-        )
+        return _version_in(_decode_json(line.decode()))
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error
+
+
+def parse_versions(lines: bytes) -> VersionPage:
+    """Return what `encode_versions` was given, from lines without the last line end. Raises ValueError."""
+    try:
+        return VersionPage([*map(_version_in, _objects_in(lines))], 0)
+    except _MALFORMED as error:
+        raise ValueError(f"not the description of a version: {error}") from error
+
+
+def _version_in(values: Any) -> Version:
+    name, file = _entry_in(values)
+    if not file.version:
+        return Version(name, VersionKind.FOLDER, file, 0)
+    is_latest = bool(values.get("latest"))
+    kind = _KINDS[bool(values.get("kept")), bool(values.get("deleted"))]
+    if is_latest and kind is VersionKind.RECENT:
+        kind = VersionKind.CURRENT
+    version_id = int(values.get("id", file.version))
+    client = (values["client"] or "").encode()
+    is_null = bool(values.get("null"))
+    replaced_us = _microseconds(values["replaced"]) if "replaced" in values else 0
+    since_us = _microseconds(values["since"]) if "since" in values else 0
+    clock_us = 0
+    if "age" in values:
+        clock_us = -int(values["age"]) * MICROSECONDS - 1  # Never 0, which means unknown.
+    ttl_seconds = UNRECORDED
+    if "ttl" in values:
+        ttl_seconds = int(values["ttl"]) or FOREVER
+    protection = UNPROTECTED
+    if "retention" in values:
+        protection = Protection(RetentionMode[values["retention"].upper()], _microseconds(values["retain_until"]))
+    fate = fate_in(values)
+    if fate.legal_hold:
+        protection = protection._replace(is_held=True)
+    state = is_null, is_latest, replaced_us, clock_us, since_us, ttl_seconds, protection, fate
+    return as_version((name, kind, file, version_id, client, *state))
 
 
 @lru_cache(maxsize=256)
@@ -340,11 +410,6 @@ def encode_whole_fate(fate: Fate) -> str:
         text = f'"{json_date(value)}"' if field.is_date and value else _LITERALS[value]
         members.append(f'"{field.name}": {text}')
     return ", ".join(members)
-
-
-def mentions_fate(text: str) -> bool:
-    """Return whether any object in some JSON may have a fate, which is faster than asking each."""
-    return any(key in text for key in _FATE_KEYS)
 
 
 def fate_in(values: Mapping[str, Any]) -> Fate:

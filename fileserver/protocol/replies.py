@@ -42,6 +42,7 @@ from fileserver.protocol.details import (
     encode_entries,
     encode_entry,
     encode_version,
+    encode_versions,
 )
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 
@@ -338,8 +339,8 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
             return encode_listed_files(page)
         case answers.EventPage(events, clock_us):
             return b"".join([_log_line(event, clock_us) for event in events])
-        case answers.VersionPage(versions, clock_us):
-            return b"".join([encode_version(version, clock_us) + b"\n" for version in versions])
+        case answers.VersionPage():
+            return encode_versions(page)
         case answers.UndoPage(reversals, scope):
             lines = [b"file %b\n" % to_json(each) for each in reversals]
             if scope is not None:

@@ -46,7 +46,7 @@ from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.schema import UnknownField, from_json
 from fileserver.model.values import value
-from fileserver.protocol.details import parse_attributes, parse_entries, parse_entry, parse_version
+from fileserver.protocol.details import parse_attributes, parse_entries, parse_entry, parse_version, parse_versions
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, NewerDumpError, ReplyBuffer, malformed
@@ -54,6 +54,8 @@ from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 T = TypeVar("T")
 HIDDEN_TOKEN: Final = b"*"
 """Stands for the hash of a user's token, which servers don't send."""
+_PAGE_BYTES: Final = 16 * 1024
+"""How much of a listing is parsed at a time. The objects take several times as much, for each reply in progress."""
 _event: Final[Callable[[tuple[object, ...]], Event]] = partial(tuple.__new__, Event)
 """Make an `Event` from all of its fields, in half the time that its constructor takes."""
 
@@ -197,7 +199,7 @@ def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], answers.StreamItem]
     rest = b""
     line_bytes_max = LINE_BYTES_MAX + (BUCKET_SETTINGS_BYTES_MAX if line.startswith(b"RULES") else 0)
     while left_bytes:
-        piece = buffer.piece(min(left_bytes, PIECE_BYTES))
+        piece = buffer.piece(min(left_bytes, _PAGE_BYTES))
         left_bytes -= len(piece)
         lines, line_end, rest = (rest + piece).rpartition(b"\n")
         if len(rest) > line_bytes_max or (rest and not left_bytes):
@@ -572,7 +574,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"LIST": _file_page,
     b"DIR": parse_entries,
     b"LOG": _event_page,
-    b"VERSIONS": lambda lines: answers.VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
+    b"VERSIONS": parse_versions,
     b"RULES": _rule_page,
     b"UNDO": _undo_page,
 }

@@ -8,10 +8,11 @@ Locked rules, retentions and legal holds *protect* versions (:mod:`fileserver.st
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from enum import IntEnum
-from typing import Annotated, Final, NamedTuple
+from functools import partial
+from typing import Annotated, Any, Final, NamedTuple
 
 import attrs
 
@@ -312,3 +313,7 @@ class Version(NamedTuple):
     def is_deletion(self) -> bool:
         """Whether there is no content to read."""
         return self.kind in (VersionKind.TOMBSTONE, VersionKind.RECENT_DELETION)
+
+
+as_version: Final[Callable[[tuple[Any, ...]], Version]] = partial(tuple.__new__, Version)
+"""Make a version of all its fields, twice as fast as ``Version(*fields)``."""

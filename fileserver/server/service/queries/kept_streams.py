@@ -95,8 +95,7 @@ class KeptStreams:
 
     def _dated(self, version: Version) -> Version:
         version = with_retention_date(version, self._clock_us, self._date_us)
-        has_date = version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
-        is_undated = has_date and not version.file.modified_us
+        is_undated = not version.file.modified_us and version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
         return version._replace(file=self._store.dated(version.file)) if is_undated else version
 
     def _fates(self, names: list[Name]) -> Fates:

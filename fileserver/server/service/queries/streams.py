@@ -25,7 +25,7 @@ from fileserver.model.content.blobs import Extent
 from fileserver.model.content.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
-from fileserver.model.files import File, Name
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.queries import (
     Dump,
@@ -73,7 +73,7 @@ _HALF_PAGE_ITEMS: Final = PAGE_ITEMS // 2
 """An event, or a file with its content, takes about twice as long as a listed file."""
 _COMPARED_BYTES: Final = 32 * PAGE_BYTES
 """How much content a dump takes from its view at a time, if the client may have most of it."""
-_DETAILS_COST: Final = 4
+_DETAILS_COST: Final = 2
 """How many times as long a file takes in JSON."""
 _METADATA_BYTES_PER_COST: Final = 100
 _OPENING_COST: Final = 20 * ITEM_COST
@@ -298,10 +298,12 @@ class Streams:
             return
         page: list[tuple[Name, File]] = []
         size = 0
+        last = len(whole.files)
         for count, (name, file) in enumerate(whole.files, 1):
             page.append((name, file if file.modified_us else self._store.dated(file)))
-            size += metadata_bytes(name, file.attributes)
-            if size >= PAGE_BYTES or count == len(whole.files):
+            if file.attributes or len(name) > SHORT_NAME_BYTES_MAX:
+                size += metadata_bytes(name, file.attributes)
+            if size >= PAGE_BYTES or count == last:
                 caller.account.cost += size // _METADATA_BYTES_PER_COST
                 yield FilePage(page, whole.clock_us, whole.fates)
                 page = []
