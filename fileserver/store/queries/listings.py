@@ -5,17 +5,17 @@ Only versions that leave the history meanwhile can be missing, since a copy of t
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from functools import partial
 from heapq import merge
 from itertools import chain, groupby, takewhile
 from operator import itemgetter
-from typing import Final
+from typing import Final, TypeAlias
 
 from fileserver.model.events import EventKind
-from fileserver.model.files import FOLDER, File, Name
-from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, UNRECORDED, Version, VersionKind
+from fileserver.model.files import FOLDER, VERSION_MAX, File, Name
+from fileserver.model.keeping.kept import LATEST_ID, NO_FATE, NULL_ID, UNRECORDED, Version, VersionKind, as_version
 from fileserver.model.names import path_of, path_ranges
 from fileserver.model.queries import ListAllVersions
 from fileserver.store.queries.past import after_entry, folder_of
@@ -28,48 +28,48 @@ from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.purges import Purges
 
 _FILES_AT_ONCE: Final = 50
+_NO_ROWS: Final[Iterator[Row]] = iter(())
+_NameWithRows: TypeAlias = tuple[Name, Iterator[Row] | None]
+"""The rows come newest first. A folder has None."""
 
 
 def _version_of(row: Row, current: File | None = None) -> Version:
     """Describe a row. ``current`` is the file if the row is current."""
+    flags = row.flags
     if current is not None:
         kind = VersionKind.CURRENT
         file = current
-    elif row.flags & KEPT:
+    elif flags & KEPT:
         kind = VersionKind.KEPT
         file = row.file()
     else:
         kind = VersionKind.TOMBSTONE
         file = row.file()._replace(modified_us=row.since_us)
     since_us = row.since_us if row.since_us > file.modified_us else 0
-    is_null = bool(row.flags & NULL)
+    is_null = bool(flags & NULL)
     is_latest = not row.until
-    return Version(
-        row.name,
-        kind,
-        file,
-        row.id,
-        row.client,
-        is_null,
-        is_latest,
-        row.until_us,
-        since_us=since_us,
-        ttl_seconds=row.ttl_seconds if row.flags & KEPT else UNRECORDED,
-        protection=row.protection,
-    )
+    clock_us = 0
+    ttl_seconds = row.ttl_seconds if flags & KEPT else UNRECORDED
+    state = is_null, is_latest, row.until_us, clock_us, since_us, ttl_seconds, row.protection, NO_FATE
+    return as_version((row.name, kind, file, row.id, row.client, *state))
 
 
-def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:
-    """Yield the current version, the kept ones and the tombstones up to an id, newest first."""
+def _versions_of(
+    index: RowIndex, name: Name, current: File | None, rows: Iterator[Row], last: int
+) -> Iterator[Version]:
+    """Yield the current version, the kept ones and the tombstones, given the rows up to the id ``last``."""
+    row = next(rows, None)
     if current is not None:
-        row = index.row_of(name, current)
-        if row.id <= last:
-            yield _version_of(row, current)
-    for row in index.rows_of(name, last=last, mask=PAST, reverse=True):
-        version = _version_of(row)
-        if current is not None and version.is_latest:  # A lock has no row, so it doesn't end the tombstone.
-            version = version._replace(is_latest=False)
-        yield version
+        own = row if row is not None and row.version == current.version else index.row_of(name, current)
+        if own.id <= last:
+            yield _version_of(own, current)
+    while row is not None:
+        if row.flags & PAST:
+            version = _version_of(row)
+            if current is not None and version.is_latest:  # A lock has no row, so it doesn't end the tombstone.
+                version = version._replace(is_latest=False)
+            yield version
+        row = next(rows, None)
 
 
 def find_version(state: State, name: Name, wanted: int) -> Version | None:
@@ -93,7 +93,8 @@ def find_version(state: State, name: Name, wanted: int) -> Version | None:
 def readable_versions(state: State, name: Name, before: int) -> Iterator[Version | None]:
     """Yield the versions of a file below a number, with those that only the history has, newest first."""
     index = state.kept.index.copy()
-    lasting = _versions_of(index, name, state.table.get(name), before - 1)
+    rows = index.rows_of(name, last=before - 1, reverse=True)
+    lasting = _versions_of(index, name, state.table.get(name), rows, before - 1)
     numbered = ((each.file.version, each) for each in lasting if each.file.version < before)
     recent = _recent_versions(state.history, state.purges, name, before)
     deletion = None
@@ -162,37 +163,61 @@ def all_versions(
     """Yield the versions and tombstones of many files, by path from ``start`` on, and then newest first."""
     index = state.kept.index.copy()
     parent = query.prefix if query.with_folders else None
+    last_of_start = query.before - 1
     with closing(state.table.view_by_path(prefixes, start)) as view:
         read = view.next_slice if parent is None else partial(view.next_entries, prefix=parent)
         files = chain.from_iterable(iter(partial(read, _FILES_AT_ONCE), []))
-        with_rows = merge(*(_entries(index, prefix, path_of(start), parent) for prefix in prefixes), key=_path)
-        for name, group in groupby(merge(files, with_rows, key=_path), itemgetter(0)):
-            _, current = next(group)  # The merge is stable, so the file comes before the entry for its rows.
-            if current is FOLDER:
+        sources = [_entries(index, prefix, path_of(start), last_of_start, parent) for prefix in prefixes]
+        for name, current, rows in _joined(files, merge(*sources, key=_path)):
+            if current is FOLDER or rows is None:
                 yield Version(name, VersionKind.FOLDER, FOLDER, 0)
-            elif not query.only_deleted:
-                last = query.before - 1 if name == start else state.version
-                yield from _versions_of(index, name, current, last)
-                yield None
-            else:
+            elif query.only_deleted:
                 newest = None if current else next(index.rows_of(name, mask=KEPT, reverse=True), None)
                 yield None if newest is None else _version_of(newest)
+            else:
+                versions = _versions_of(index, name, current, rows, last_of_start if name == start else VERSION_MAX)
+                yield next(versions, None)
+                yield from versions
 
 
-def _path(entry: tuple[Name, File | None]) -> bytes:
+def _joined(
+    files: Iterator[tuple[Name, File]], with_rows: Iterable[_NameWithRows]
+) -> Iterator[tuple[Name, File | None, Iterator[Row] | None]]:
+    """Yield each name once with its file and its rows. Both inputs are in order of path, and mostly have each name."""
+    file = next(files, None)
+    previous = None
+    for name, rows in with_rows:
+        if name == previous:  # Several prefixes can be in one folder.
+            continue
+        previous = name
+        while file is not None and file[0] != name and path_of(file[0]) < path_of(name):
+            yield *file, _NO_ROWS
+            file = next(files, None)
+        if file is not None and file[0] == name:
+            yield *file, rows
+            file = next(files, None)
+        else:
+            yield name, None, rows
+    while file is not None:
+        yield *file, _NO_ROWS
+        file = next(files, None)
+
+
+def _path(entry: _NameWithRows) -> bytes:
     return path_of(entry[0])
 
 
-def _entries(index: RowIndex, prefix: Name, start: bytes, parent: Name | None) -> Iterator[tuple[Name, File | None]]:
-    """Yield the names with rows from a path on. With ``parent``, `FOLDER` stands for those in each of its folders."""
+def _entries(index: RowIndex, prefix: Name, start: bytes, last: int, parent: Name | None) -> Iterator[_NameWithRows]:
+    """Yield the names with rows from a path and an id on. With ``parent``, each of its folders stands for its names."""
     for low, high in path_ranges(prefix):
-        names = index.names_between(max(low, start), high)
-        while (name := next(names, None)) is not None:
+        entries = index.rows_by_name(max(low, start), high, last if start >= low else VERSION_MAX)
+        while (entry := next(entries, None)) is not None:
+            name, _ = entry
             if not name.startswith(prefix):
                 continue
             folder = b"" if parent is None else folder_of(name, parent)
             if folder:
-                yield folder, FOLDER
-                names = index.names_between(after_entry(folder, is_folder=True), high)
+                yield folder, None
+                entries = index.rows_by_name(after_entry(folder, is_folder=True), high)
             else:
-                yield name, None
+                yield entry

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
 
 from fileserver.model.content.contents import Content
-from fileserver.model.files import Attributes, File, Name, PackedOrigin
+from fileserver.model.files import Attributes, File, Name, PackedOrigin, as_file
 from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
 from fileserver.model.schema import ClockUs, Since, StoredAs
 from fileserver.model.versions import (
@@ -78,7 +78,7 @@ class Row(NamedTuple):
 
     def file(self, content: Content = b"") -> File:
         """Return the kept version as a file, which never expires."""
-        return File(self.version, 0, self.size, content, self.attributes, self.modified_us, self.origin)
+        return as_file((self.version, 0, self.size, content, self.attributes, self.modified_us, self.origin))
 
     @property
     def identity(self) -> int:

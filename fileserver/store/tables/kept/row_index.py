@@ -340,6 +340,23 @@ class RowIndex:
             yield from dict.fromkeys((*names, last_name))
             key = *_order(last_name), VERSION_MAX
 
+    def rows_by_name(self, start: bytes, end: bytes, last: int = VERSION_MAX) -> Iterator[tuple[Name, Iterator[Row]]]:
+        """Yield each of `names_between` with its rows, newest first. The path ``start`` has only ids up to ``last``.
+
+        This walks through the leaves, so only the last name of each, whose rows may continue, takes a search.
+        """
+        key: _Key = start, b"", 0
+        while found := next(self._between(key, (end, b"", 0)), None):
+            leaf, first, stop = found
+            ends = {name: at for at, name in enumerate(leaf.names[first:stop], first + 1)}  # The last one stays.
+            for name, after in ends.items():
+                if after == stop or (last < VERSION_MAX and path_of(name) == start):
+                    yield name, self.rows_of(name, last=last if path_of(name) == start else VERSION_MAX, reverse=True)
+                else:
+                    yield name, map(leaf.row, reversed(range(first, after)))
+                first = after
+            key = *_order(leaf.names[stop - 1]), VERSION_MAX
+
     def scan(
         self,
         start: bytes,
