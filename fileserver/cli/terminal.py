@@ -26,6 +26,8 @@ def is_terminal(stream: TextIO | None) -> bool:
 
 def one_line(text: str, stream: TextIO | None) -> str:
     """Return text as one line for this stream. On a terminal every character of it can be seen."""
+    if text.isprintable():  # Asking for a terminal takes a system call.
+        return text
     return _escape(text, _INVISIBLE if is_terminal(stream) else _CONTROLS)
 
 

@@ -4,36 +4,48 @@ from __future__ import annotations
 
 import json
 import sys
+from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
 import click
 
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import FileInfo
-from fileserver.protocol.details import fate_as_json, json_date
+from fileserver.model.files import MICROSECONDS, File, Name
+from fileserver.model.keeping.kept import Fate
+from fileserver.model.names import path_of
+from fileserver.protocol.details import encode_date, encode_whole_fate
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
+_to_json: Final = json.JSONEncoder(ensure_ascii=False, default=lambda name: name.decode("utf-8", "replace")).encode
 
 
 def print_json(**values: Any) -> None:
     """Print an object in one line. Bytes become text."""
-    line = json.dumps(values, ensure_ascii=False, default=lambda name: name.decode("utf-8", "replace"))
+    _print_object(_to_json(values))
+
+
+def print_file_json(name: Name, file: File, fate: Fate, **more: Any) -> None:
+    """Print a file or folder as the line protocol's ``dir`` describes it, but with all fields of its fate.
+
+    This runs for each file of a listing, and building a dictionary to encode would take three times as long.
+    """
+    version, deadline_us, size, _, attributes, modified_us, origin = file
+    members = f'"name": {_quoted(name.decode())}, "path": {_quoted(path_of(name).decode())}'
+    if version:
+        identity = f'"identity": {file.identity}, ' if origin and file.identity != version else ""
+        members += (
+            f', "version": {version}, "size": {size}, "expires_in": {deadline_us // MICROSECONDS or "null"}, '
+            f'"modified": {encode_date(modified_us)}, {identity}{encode_whole_fate(fate)}, '
+            f'"attributes": {_to_json(dict(attributes)) if attributes else "{}"}'
+        )
+    else:
+        members += ', "folder": true'
+    if more:
+        members += f", {_to_json(more)[1:-1]}"
+    _print_object(f"{{{members}}}")
+
+
+def _print_object(line: str) -> None:
     if not line.isprintable() and is_terminal(sys.stdout):
         line = json.dumps(json.loads(line))
     sys.stdout.buffer.write(f"{line}\n".encode())
-
-
-def fields_of(file: FileInfo) -> dict[str, Any]:
-    """Return a file or folder as the line protocol's ``dir`` describes it, but with all fields of its fate."""
-    names = {"name": file.text_name, "path": file.path}
-    if file.is_folder:
-        return names | {"folder": True}
-    return names | {
-        "version": file.version,
-        "size": file.size_bytes,
-        "expires_in": file.expires_in_seconds or None,
-        "modified": json_date(file.modified),
-        **({} if file.identity in (0, file.version) else {"identity": file.identity}),
-        **fate_as_json(file),
-        "attributes": file.attributes,
-    }

@@ -36,7 +36,7 @@ def with_spaces(names: str) -> str:
 
 def shown(names: str, stream: TextIO | None = None) -> str:
     """Return a name or message for a stream, by default standard output. Programs get names, and people paths."""
-    return with_spaces(names) if is_terminal(stream or sys.stdout) else names
+    return with_spaces(names) if "%" in names and is_terminal(stream or sys.stdout) else names
 
 
 def exists_now(client: Client, name: bytes) -> bool:

@@ -13,25 +13,27 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import describe_fate, print_line
 from fileserver.cli.fs_commands.files.targets import command_line
-from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
+from fileserver.cli.fs_commands.json_output import JSON, print_file_json, print_json
 from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import Change, LoggedChange, Watch
+from fileserver.client import Change, Client, LoggedChange, Watch
 from fileserver.client.arguments import check_version
 from fileserver.client.history.former_names import former_name, last_rename
 from fileserver.client.history.log import describe_timestamp, describe_truncation, read_log, truncated_at
-from fileserver.client.results import local_date, versioned
+from fileserver.client.results import local_date
 from fileserver.client.session import run, versions_in
-from fileserver.model.keeping.kept import Version
+from fileserver.model.files import VERSION_MAX, date_of
+from fileserver.model.keeping.kept import NO_FATE, Version, VersionKind
 from fileserver.model.queries import ListVersions
 from fileserver.platforms.console import is_reader_gone
-from fileserver.protocol.details import json_date
+from fileserver.protocol.details import format_date
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _READER_CHECK_SECONDS = 0.5
 _NOBODY = "-"
 _NOTED_FATES_MAX = 10
+_PAGE_VERSIONS = 1000
 _GAP = "some changes are missing here, because there were too many at once, or the cluster was restored or replaced"
 
 
@@ -137,36 +139,27 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
 
     To take back a change, pass its own version to undo --since. To return to a version, pass it to revert --version.
     """
-    with cluster.connected() as client:
-        found = versions_in(run(client.session.call(ListVersions(find_past_name(client, name)))))
-        renamed = last_rename(found)
-        former = former_name(client.session, renamed) if renamed else None
     is_table = is_terminal(sys.stdout) and not as_json
-    if is_table:
-        click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
-    for each in map(versioned, found):
-        if each.is_deletion:
-            state = "deleted"
-        elif each.is_kept:
-            state = "kept"
-        elif each.is_latest:
-            state = "current"
-        else:
-            state = "recent"
-        date = local_date(each.modified) if each.modified else "-"
-        author = each.client or _NOBODY
-        if as_json:
-            flags = {"deleted": each.is_deletion, "kept": each.is_kept, "latest": each.is_latest}
-            optional = {key: it for key, it in (flags | {"replaced": json_date(each.replaced)}).items() if it}
-            print_json(**fields_of(each), client=each.client or None, **optional)
-        elif is_table:
-            phrases = describe_fate(each)
-            fate = f"  ({', '.join(phrases)})" if phrases else ""
-            print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}{fate}")
-        else:
-            print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}")
+    renamed = None
+    noted: list[Version] = []
+    fate_count = 0
+    with cluster.connected() as client:
+        for number, page in enumerate(_version_pages(client, find_past_name(client, name))):
+            if is_table and not number:
+                click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
+            for each in page:
+                if as_json:
+                    _print_version_as_json(each)
+                else:
+                    _print_version(each, is_table=is_table)
+            sys.stdout.buffer.flush()
+            renamed = last_rename([renamed, *page] if renamed else page)
+            with_fates = [each for each in page if each.fate is not NO_FATE]
+            noted += with_fates[: _NOTED_FATES_MAX - len(noted)]
+            fate_count += len(with_fates)
+        former = former_name(client.session, renamed) if renamed else None
     if not is_table and not as_json:
-        _note_fates(found)
+        _note_fates(noted, fate_count)
     if renamed and former:
         text = shown(former.decode(), sys.stderr)
         command = command_line("versions", text)
@@ -175,10 +168,48 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
         warn(f"version {renamed.id} was renamed; any earlier versions are under its old name, which ls --at shows")
 
 
-def _note_fates(found: Sequence[Version]) -> None:
+def _version_pages(client: Client, name: bytes) -> Iterator[list[Version]]:
+    """Yield a file's versions, newest first, with one request for each page. Raises NoSuchFileError."""
+    before = VERSION_MAX
+    while True:
+        page = versions_in(run(client.session.call(ListVersions(name, _PAGE_VERSIONS, before))))
+        yield page
+        if len(page) < _PAGE_VERSIONS:
+            return
+        before = page[-1].file.version
+
+
+def _print_version(version: Version, *, is_table: bool) -> None:
+    file = version.file
+    state = "deleted" if version.is_deletion else version.kind.name.lower()
+    modified = date_of(file.modified_us)
+    date = local_date(modified) if modified else "-"
+    author = version.client.decode() or _NOBODY
+    if is_table:
+        phrases = describe_fate(version.fate)
+        fate = f"  ({', '.join(phrases)})" if phrases else ""
+        print_line(f"{file.version:>12}  {state:<7}  {file.size:>13,}  {date:<32}  {author}{fate}")
+    else:
+        print_line(f"{file.version} {state} {file.size} {date.replace(' ', 'T')} {author}")
+
+
+def _print_version_as_json(version: Version) -> None:
+    file = version.file
+    if version.kind not in (VersionKind.CURRENT, VersionKind.KEPT):
+        file = file._replace(origin=())  # A deletion has no identity, and the history doesn't have it.
+    optional = {
+        "deleted": version.is_deletion,
+        "kept": version.kind in (VersionKind.KEPT, VersionKind.TOMBSTONE),
+        "latest": version.is_latest,
+        "replaced": format_date(version.replaced_us),
+    }
+    present = {key: value for key, value in optional.items() if value}
+    print_file_json(version.name, file, version.fate, client=version.client.decode() or None, **present)
+
+
+def _note_fates(newest: Sequence[Version], count: int) -> None:
     """Describe the newest fates on standard error, since scripts rely on five words in each line of the output."""
-    described = [(each.file.version, phrases) for each in found if (phrases := describe_fate(each.fate))]
-    for version, phrases in described[:_NOTED_FATES_MAX]:
-        warn(f"version {version}: {', '.join(phrases)}")
-    if omitted := len(described[_NOTED_FATES_MAX:]):
+    for each in newest:
+        warn(f"version {each.file.version}: {', '.join(describe_fate(each.fate))}")
+    if omitted := count - len(newest):
         warn(f"and {omitted:,} more protected, which --json lists")
