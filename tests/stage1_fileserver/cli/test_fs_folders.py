@@ -14,7 +14,7 @@ from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.reverting import plan_revert
-from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, DeleteAll
 from fileserver.model.keeping.ttls import Chosen
 from tests.support.cli.folders import TREE, fill, lines, objects
 from tests.support.cli.folders import client as client  # noqa: PLC0414 - a fixture
@@ -183,6 +183,24 @@ def test_large_folders_are_done_in_parts(fs, client):
         assert (len(client.list("big/")), len(client.list("moved/"))) == (0, left)
 
 
+def test_rm_of_a_large_folder_deletes_and_reports_only_what_it_has_listed(fs, client, monkeypatch):
+    fill(client, "big/", BY_PREFIX_FILES_MAX + 1)
+    listed = [each.text_name for each in client.list("big/")]
+    exchange = Connection.exchange
+
+    def write_first(connection, calls, *seconds):
+        if calls[0].is_change:
+            monkeypatch.setattr(Connection, "exchange", exchange)
+            client.write("big/1-new", "")
+        return exchange(connection, calls, *seconds)
+
+    monkeypatch.setattr(Connection, "exchange", write_first)
+    done = fs("rm", "-r", "--json", "big")
+    assert done.returncode == 0
+    assert [json.loads(line)["name"] for line in done.stdout.splitlines()] == listed
+    assert [each.name for each in client.list("big/")] == [b"big/1-new"]
+
+
 def test_a_command_that_fails_halfway_says_so(fs, client):
     fill(client, "many/", 600)
     client.users.set_quota("small/", files_max=550)
@@ -234,8 +252,9 @@ def test_files_that_keep_vanishing_cost_few_log_entries(fs, client, monkeypatch,
 
     def delete_first(connection, calls, *seconds):
         round_trips.append(len(calls))
-        named = {each.name for call in calls for each in getattr(call.request, "commands", ())}
-        vanishing = doomed & named
+        commands = [each for call in calls for each in getattr(call.request, "commands", ())]
+        prefixes = tuple(each.name for each in commands if isinstance(each, DeleteAll))
+        vanishing = doomed & {each.name for each in commands} | {name for name in doomed if name.startswith(prefixes)}
         doomed.difference_update(vanishing)
         with client.transaction() as transaction:
             for name in vanishing:

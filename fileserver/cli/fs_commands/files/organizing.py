@@ -30,6 +30,7 @@ from fileserver.client.errors import LockHeldError
 from fileserver.client.selection.clashes import existing, find_obstacles, obstacles_among
 from fileserver.client.selection.journals import check_within_cluster, journals_among, journals_around
 from fileserver.client.selection.nearby import Nearby, list_nearby
+from fileserver.client.selection.prefix_parts import deleting_parts
 from fileserver.client.session import files_in, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Cas, Command, Copy, Delete, Proposal, Rename
@@ -56,6 +57,8 @@ class _Selection(NamedTuple):
     names: Sequence[bytes]
     target: bytes = b""
     """What replaces the prefix."""
+    newest: int = 0
+    """The highest version of a folder's files."""
 
     @property
     def is_folder(self) -> bool:
@@ -254,8 +257,10 @@ def _plain_names(client: Client, names: Sequence[bytes], nearby: Nearby) -> dict
 
 def _folder(client: Client, name: bytes) -> _Selection | None:
     prefix = with_slash(name)
-    names = [] if is_too_long(prefix) else [each.name for each in client.list(prefix)]
-    return _Selection(prefix, names) if names else None
+    files = [] if is_too_long(prefix) else files_in(run(client.session.call(ListFiles(prefix))))
+    if not files:
+        return None
+    return _Selection(prefix, [name for name, _ in files], newest=max([file.version for _, file in files]))
 
 
 def _refuse_folder(client: Client, name: bytes) -> None:
@@ -454,14 +459,36 @@ class _Job:
         if self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
             if len(pairs) > BY_PREFIX_FILES_MAX:
                 warn(f"{selection.prefix.decode()} has {len(pairs):,} files: they are done in parts, not all at once")
-            for start in range(0, len(pairs), _TRANSACTION_FILES):
-                self._change(pairs[start : start + _TRANSACTION_FILES])
+            if self._action == "delete":
+                self._delete_by_prefixes(selection, pairs)
+            else:
+                self._change_by_names(pairs)
         else:
             if self._action == "move":
                 self._client.rename_all(selection.prefix, selection.target)
             else:
                 self._client.delete_all(selection.prefix)
             self._done.extend(pairs)
+
+    def _delete_by_prefixes(self, selection: _Selection, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        """Delete the listed files of a large folder. Where the cluster refuses their prefixes, name them."""
+        start = 0
+        for part in deleting_parts(selection.names, selection.newest):
+            own = pairs[start : start + part.count]
+            start += part.count
+            try:
+                run(self._client.session.call(Proposal(tuple(part.commands), is_transaction=True)))
+            except ClientError as error:
+                is_refused = isinstance(error, (*_REFUSALS, DeniedError, VersionError))
+                if not is_refused and error.reason is not Reason.ALLOWANCE_USED_UP:
+                    raise
+                self._change_by_names(own)
+            else:
+                self._done.extend(own)
+
+    def _change_by_names(self, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        for start in range(0, len(pairs), _TRANSACTION_FILES):
+            self._change(pairs[start : start + _TRANSACTION_FILES])
 
     def _change_singly(self, pairs: Sequence[tuple[bytes, bytes]]) -> None:
         """Change the remaining files in turn, so that the server knows how much space is left for each kept version."""
