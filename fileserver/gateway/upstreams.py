@@ -166,6 +166,10 @@ class Upstream:
             self._sender.writer_at = generation
         return is_writer
 
+    async def sign_in(self) -> None:
+        """Let the server verify the sender's token, if any, so that `user` is known. This counts as no request."""
+        await self._sender.uncounted.call(GetRights())
+
     def forget_writer(self) -> None:
         """Ask again next time. A token with an overlap expires without a new generation."""
         self._sender.writer_at = None

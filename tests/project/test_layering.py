@@ -91,7 +91,16 @@ FOLDERS = {
         "ports",
         "server",
     ),
-    "fileserver.gateway": ("asyncio_channel", "asyncio_driver", "upstreams", "http", "s3", "rest", "serving"),
+    "fileserver.gateway": (
+        "asyncio_channel",
+        "asyncio_driver",
+        "upstreams",
+        "http",
+        "listing_slots",
+        "s3",
+        "rest",
+        "serving",
+    ),
     "fileserver.cli": (
         "terminal",
         "common",

@@ -20,6 +20,7 @@ from typing import ClassVar, Final, NamedTuple
 from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Flag, Task
 from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
+from fileserver.client.core.messages import listing_bytes
 from fileserver.client.core.session import Session
 from fileserver.model.commands import Proposal
 from fileserver.model.content.contents import PIECE_BYTES
@@ -29,6 +30,7 @@ CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
 BATCH_COMMANDS_MAX: Final = 64
 BATCH_BYTES_MAX: Final = 1 << 20
+"""For the content that a batch sends, and for the listings that it receives."""
 _SMALL_BYTES_MAX: Final = 16 * 1024
 _FLOW_SECONDS_MIN: Final = 1.0
 """A batch that fails after transferring content for this long still counts as progress for those behind it."""
@@ -148,6 +150,8 @@ class _Queue:
         self._queued: Final = OrderedDict[Call, tuple[Flag, float]]()
         """For each call, the flag that its task waits for, and when it was queued."""
         self._batches: Final[list[_Batch]] = []
+        self._listings: Final[dict[Call, int]] = {}
+        """The size of each listing that has been sent, until its task has the reply. A busy task may get to it late."""
         self._is_starting = False
         """Whether the last batch has yet to take its requests. Meanwhile other tasks can add theirs."""
         self._progress_at = self._driver.now()
@@ -169,6 +173,9 @@ class _Queue:
         except BaseException:
             self._abandon(call)
             raise
+        finally:
+            if self._listings.pop(call, 0):
+                self._start_batch()
 
     async def join_abandoned(self) -> None:
         """Wait for the end of the batches that nobody waits for."""
@@ -186,6 +193,8 @@ class _Queue:
 
     def _start_batch(self) -> None:
         if not self._is_starting and self._queued and len(self._batches) < self._connections:
+            if sum(self._listings.values()) >= self._connections * BATCH_BYTES_MAX:
+                return
             batch = _Batch()
             batch.task = self._driver.spawn(partial(self._run, batch), "requests")
             self._batches.append(batch)
@@ -232,3 +241,6 @@ class _Queue:
             batch.waiting[call] = done
             commands += len(call.request.commands) if type(call.request) is Proposal else 1
             size_bytes += call.content_bytes
+            if not call.is_change and (reply_bytes := listing_bytes(call.request)):
+                self._listings[call] = min(reply_bytes, BATCH_BYTES_MAX)
+                size_bytes += reply_bytes

@@ -48,7 +48,7 @@ def key_field(name: str, key: str | None, encoding: str | None) -> str:
     if key is None:
         return ""
     text = quote(key) if encoding else _SPECIAL.sub(_reference, key)
-    return element(name, text)
+    return f"<{name}>{text}</{name}>"
 
 
 def _escape(match: re.Match[str]) -> str:

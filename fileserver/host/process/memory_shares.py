@@ -63,7 +63,7 @@ PRE_AUTH_INPUT: Final = Share(16, at_least=96 * MIB)
 GATEWAY_PRE_AUTH_INPUT: Final = Share(16, at_least=32 * MIB)
 """The same for HTTP and S3, where only connections with more than an ordinary request count."""
 GATEWAY_STREAMS: Final = Share(4, at_least=128 * MIB)
-"""Watches, archives, listings and other requests that can't queue."""
+"""Watches, archives and other requests that can't queue."""
 
 BYTE_SHARES: Final = (
     # Each share, and how many times it can be taken.

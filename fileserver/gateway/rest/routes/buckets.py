@@ -217,6 +217,7 @@ async def _usage(call: S3Call, days: int) -> dict[str, Any]:
     tonight_us = midnight_after(time.time_ns() // 1000, 0)
     marker = call.target.marker
     listed = files = size_bytes = due_files = 0
+    await call.wait_to_list(SIZED_FILES_MAX)
     listing = await call.sender.upstream.download(ListFiles(marker, limit=SIZED_FILES_MAX, with_details=bool(days)))
     async for page in listing.pages(FilePage):
         listed += len(page.files)

@@ -11,6 +11,7 @@ from fileserver.client.explicit_prefixes import explicit_prefix
 from fileserver.client.selection.journals import check_prefix
 from fileserver.client.session import files_in
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.listing_slots import wait_to_list
 from fileserver.gateway.rest.arguments import Prefix, author, checked_name, may_overwrite, parameters
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
@@ -55,6 +56,7 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     refuse_conditions(request.headers)
     upstream.author = author(request)
     if not prefix.is_exact:
+        await wait_to_list(request, upstream, TRANSACTION_COMMANDS_MAX)
         return await _delete_listed(upstream, prefix)
     outcome = announce(upstream, _DELETED)
     return outcome.response(await upstream.change(DeleteAll(name)))

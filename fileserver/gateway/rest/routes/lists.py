@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
+from functools import partial
 from http import HTTPStatus
 from json.encoder import encode_basestring as _quoted
-from typing import Any, Final, TypeAlias, TypeVar
+from tempfile import SpooledTemporaryFile
+from typing import IO, Any, Final, TypeAlias, TypeVar
 
 import attrs
 
 from fileserver.client.history.log import truncated_at
 from fileserver.client.session import Download, expect
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.listing_slots import wait_to_list
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
 from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.routes.archives import zip_response
@@ -30,6 +33,7 @@ from fileserver.protocol.reply_parser import End
 
 T = TypeVar("T")
 _ALL: Final = 10**15
+_FOLDERS_IN_MEMORY_BYTES: Final = 256 * 1024
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 Item: TypeAlias = dict[str, Any]
 
@@ -41,8 +45,8 @@ class _Page:
     prefix: Prefix
     after: bytes
     limit: int
-    folders: list[str] | None
-    """None if the list has the files of all folders instead."""
+    folders: IO[bytes] | None
+    """The items of a JSON array, which follows the files. None if the list has the files of all folders instead."""
     instant: Instant | None = None
     """None for the present."""
     unknown: Unknown | None = None
@@ -76,7 +80,8 @@ class _Page:
             self.limit -= 1
             self.last_name = name.decode()
             if self.folders is not None and file == FOLDER:
-                self.folders.append(path.decode())
+                separator = ", " if self.folders.tell() else ""
+                self.folders.write(f"{separator}{_quoted(path.decode())}".encode())
                 continue
             expires_in = file.exptime(page.clock_us) if self.instant is None else 0
             modified = format_date(file.modified_us)
@@ -89,18 +94,21 @@ class _Page:
             )
         return files
 
-    def end(self, download: Download) -> Item:
-        """Return what follows the files, once all have been received."""
-        fields: Item = {"version": expect(End, download.item).version}
+    def end(self, download: Download) -> Iterator[bytes]:
+        """Yield the members that follow the files, once all have been received."""
         if self.folders is not None:
-            fields["folders"] = self.folders
+            self.folders.seek(0)
+            yield b', "folders": ['
+            yield from iter(partial(self.folders.read, _FOLDERS_IN_MEMORY_BYTES), b"")
+            yield b"]"
+        fields: Item = {"version": expect(End, download.item).version}
         if self.instant is not None:
             fields["version"] = self.instant.version
             fields["at"] = describe(self.instant)
         if self.unknown is not None:
             fields |= describe_unknown(self.unknown)
         fields["next"] = self.last_name if self.has_more else None
-        return fields
+        yield _members(fields)
 
 
 async def list_files(request: Request, upstream: Upstream) -> Response:
@@ -116,8 +124,13 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
     if delimiter and delimiter != b"/":
         raise Problem(HTTPStatus.BAD_REQUEST, f"delimiter must be /; it is {delimiter.decode('utf-8', 'replace')!r}")
     after = compared_path(stored_name(given.get("after", b"")))
-    page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, [] if delimiter else None)
+    folders = None
+    if delimiter:
+        folders = SpooledTemporaryFile(_FOLDERS_IN_MEMORY_BYTES)  # noqa: SIM115 - it outlasts this function
+        request.cleanups.append(folders.close)
+    page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, folders)
     partly = skips_unknown(given)
+    await wait_to_list(request, upstream, limit)
     if "at" in given:
         past = Past(upstream, page.prefix.stem)
         found = await past.find(given, partly=partly)
@@ -138,6 +151,7 @@ async def list_changes(request: Request, upstream: Upstream) -> Response:
     last = number(given, "to")
     prefix = Prefix.parse(given)
     client = stored_name(given.get("client", b""))
+    await wait_to_list(request, upstream)
     # The reply streams, so this can't wait for its end. A trim in between only adds to the changes that are missing.
     oldest = 0 if first else await truncated_at(upstream, prefix.stem)
     truncation = {"truncated_at": oldest} if oldest else {}
@@ -147,7 +161,7 @@ async def list_changes(request: Request, upstream: Upstream) -> Response:
         wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]
         return [_to_json(change_of(each, page.clock_us)) for each in wanted]
 
-    return _response(pages, "changes", changes, lambda: truncation)
+    return _response(pages, "changes", changes, lambda: [_members(truncation)])
 
 
 def change_of(event: Event, clock_us: int) -> Item:
@@ -163,8 +177,15 @@ def change_of(event: Event, clock_us: int) -> Item:
     }
 
 
-def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[str]], end: Callable[[], Item]) -> Response:
-    """Return an object with the items under ``key``, and what `end` returns after the last of them."""
+def _members(fields: Item) -> bytes:
+    """Return further members of a JSON object, each after a comma."""
+    return "".join(f', "{name}": {_to_json(value)}' for name, value in fields.items()).encode()
+
+
+def _response(
+    pages: AsyncIterator[T], key: str, take: Callable[[T], list[str]], end: Callable[[], Iterable[bytes]]
+) -> Response:
+    """Return an object with the items under ``key``, and the members that `end` returns after the last of them."""
 
     async def body() -> AsyncGenerator[bytes, None]:
         yield f'{{"{key}": ['.encode()
@@ -173,6 +194,12 @@ def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[str]],
             if items := take(page):
                 yield (separator + ",\n".join(items)).encode()
                 separator = ",\n"
-        yield "".join(["]", *(f', "{name}": {_to_json(value)}' for name, value in end().items()), "}"]).encode()
+        piece = b"]"
+        for more in end():
+            if len(piece) >= _FOLDERS_IN_MEMORY_BYTES:
+                yield piece
+                piece = b""
+            piece += more
+        yield piece + b"}"
 
     return Response(HTTPStatus.OK, {"Cache-Control": "no-cache", "Content-Type": "application/json"}, body())

@@ -16,6 +16,7 @@ from fileserver.client.session import KnownServers, Session, expect, rule_set_in
 from fileserver.gateway.asyncio_channel import open_channel
 from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.listing_slots import wait_to_list
 from fileserver.gateway.rest.arguments import Prefix, checked_name, parameters
 from fileserver.gateway.rest.authentication import principal_of
 from fileserver.gateway.rest.responses import json_response
@@ -49,6 +50,7 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
     counts: Counter[str] = Counter()
     files = 0
     folder = None
+    await wait_to_list(request, upstream)
     listing = await upstream.download(queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX))
     async for page in listing.pages(FilePage):
         files += len(page.files)

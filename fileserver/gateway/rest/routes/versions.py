@@ -25,6 +25,7 @@ from fileserver.client.undo.inverse import find_transaction
 from fileserver.client.undo.planning import MAY_BE_ONLY_COPY, UndoPlan
 from fileserver.client.undo.reverting import RevertPlan, revert_all
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.listing_slots import wait_to_list
 from fileserver.gateway.rest import keyed_versions
 from fileserver.gateway.rest.arguments import (
     Prefix,
@@ -65,6 +66,7 @@ async def list_versions(request: Request, upstream: Upstream) -> Response:
     name, given = file_and_parameters(request, "before", "limit", route=b"/versions/")
     before = number(given, "before")
     limit = _limit(given)
+    await wait_to_list(request, upstream, limit)
     try:
         found = versions_in(
             await upstream.call(ListVersions(name, limit + 1, VERSION_MAX if before is None else before))
@@ -82,6 +84,7 @@ async def list_deleted(request: Request, upstream: Upstream) -> Response:
     after = compared_path(stored_name(given.get("after", b"")))
     # `after` itself may be in the list, and one more entry tells whether there is a next page.
     query = ListAllVersions(limit + 2, only_deleted=True, prefix=prefix.stem, start=name_of(max(prefix.path, after)))
+    await wait_to_list(request, upstream, limit)
     listed = versions_in(await upstream.call(query))
     found = [each for each in listed if path_of(each.name) > after and prefix.selects(each.name)]
     return _page("files", found[:limit], found[limit - 1].name.decode() if len(found) > limit else None)

@@ -34,7 +34,7 @@ from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.session_policies import SessionPolicy
-from fileserver.model.answers import UploadList
+from fileserver.model.answers import UploadList, VersionPage
 from fileserver.model.commands import (
     AbortUpload,
     Cas,
@@ -362,10 +362,9 @@ async def _purge_empty_versions(call: S3Call) -> bool:
     """Remove the oldest versions of the bucket's marker unless any has content. Return whether more may be left."""
     name = call.target.marker
     upstream = call.sender.upstream
-    if any(
-        each.file.size for each in versions_in(await upstream.call(ListVersions(name))) if each.kind is VersionKind.KEPT
-    ):
-        return False
+    async for page in (await upstream.download(ListVersions(name))).pages(VersionPage):
+        if any(each.file.size for each in page.versions if each.kind is VersionKind.KEPT):
+            return False
     return await upstream.change(Purge(name)) == PURGED_AT_ONCE
 
 

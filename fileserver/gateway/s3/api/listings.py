@@ -6,6 +6,7 @@ import re
 import sys
 from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Iterable, Sequence
+from functools import cache
 from typing import Final, Generic, TypeVar
 from urllib.parse import urlencode
 
@@ -77,11 +78,12 @@ class KeyPage(Generic[T]):
         """Take what the server has listed. ``keys_repeat`` is for versions, of which a key can have several."""
         self.has_seen_files = bool(found)
         self.was_allowed = True
+        folder_length = len(self.folder)
         for name, entry in found:
-            key = path_of(name).decode("utf-8", "replace")[len(self.folder) :]
+            key = path_of(name).decode("utf-8", "replace")[folder_length:]
             if not key.startswith(self.prefix):
                 return
-            group = common_prefix(key, self.prefix, self.delimiter)
+            group = common_prefix(key, self.prefix, self.delimiter) if self.delimiter else None
             is_further_version = keys_repeat and group is None and key == self.last
             if (group or key) <= self.last and not is_further_version:
                 continue
@@ -103,6 +105,7 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
         query = ListFiles(
             page.stem, start_name(folder + start), page.limit, with_details=True, with_folders=delimiter == "/"
         )
+        await call.wait_to_list(page.limit)
         page.fill(await call.files(query))
     return page
 
@@ -229,13 +232,19 @@ class Listing:
 
 def _description(file: File) -> str:
     """Return the elements that describe an object in a listing."""
+    etag = etag_of(file).replace('"', "&quot;")  # It has no other special characters.
     checksums = checksums_of(file.attributes)
+    checksum_fields = _checksum_fields(checksum_type(checksums), *checksums) if checksums else ""
     return (
-        f"<LastModified>{xml_date(file.modified_us)}</LastModified>{xml.field('ETag', etag_of(file))}"
-        + "".join(xml.field("ChecksumAlgorithm", each.upper()) for each in checksums)
-        + xml.field("ChecksumType", checksum_type(checksums))
-        + f"<Size>{file.size}</Size><StorageClass>STANDARD</StorageClass>"
+        f"<LastModified>{xml_date(file.modified_us)}</LastModified><ETag>{etag}</ETag>{checksum_fields}"
+        f"<Size>{file.size}</Size><StorageClass>STANDARD</StorageClass>"
     )
+
+
+@cache
+def _checksum_fields(kind: str, *algorithms: str) -> str:
+    named = "".join(xml.field("ChecksumAlgorithm", each.upper()) for each in algorithms)
+    return named + xml.field("ChecksumType", kind)
 
 
 def _metadata_of(file: File) -> str:

@@ -8,9 +8,10 @@ begins with ``checksum-``, so appending to the file removes it.
 from __future__ import annotations
 
 import re
+import time
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
+from functools import lru_cache
 from itertools import groupby
 from typing import Final
 
@@ -241,4 +242,9 @@ def part_checksums_of(file: File, number: int) -> dict[str, str]:
 
 def xml_date(date_us: int) -> str:
     """Return a date for a document. It has whole seconds, since clients compare it with the header."""
-    return f"{datetime.fromtimestamp(date_us // MICROSECONDS, UTC):%Y-%m-%dT%H:%M:%S}.000Z"
+    return _xml_seconds(date_us // MICROSECONDS)
+
+
+@lru_cache(maxsize=256)
+def _xml_seconds(seconds: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%S.000Z", time.gmtime(seconds))

@@ -31,6 +31,7 @@ async def list_parts(call: S3Call) -> Response:
     """Answer ListParts."""
     count = min(number("max-parts", call.query.get("max-parts", str(LISTED_MAX))), LISTED_MAX)
     after = number("part-number-marker", call.query.get("part-number-marker") or "0")
+    await call.wait_to_list(count)
     upload = await find_upload(call, count, after)
     last = max(upload.parts, default=after)
     scheme = scheme_of(upload)
@@ -66,6 +67,7 @@ async def list_uploads(call: S3Call) -> Response:
         raise invalid_argument("upload-id-marker", id_marker, "This isn't the id of an upload.")
     count = min(number("max-uploads", query.get("max-uploads", str(LISTED_MAX))), LISTED_MAX)
     await call.require_bucket(call.target)
+    await call.wait_to_list(LISTED_MAX)
     entries: list[tuple[str, MultipartUpload | None]] = []
     async with aclosing(_entries(call, prefix, delimiter, marker, id_marker)) as following:
         async for entry in following:

@@ -77,6 +77,7 @@ async def _read_page(call: S3Call, listing: Listing, after: str, before: int) ->
             start=start_name(page.folder + start),
             before=before if start == after else VERSION_MAX,
         )
+        await call.wait_to_list(page.limit)
         found = versions_in(await call.sender.upstream.call(query))
         page.fill([(each.name, each) for each in found], keys_repeat=True)
     return page
@@ -85,13 +86,12 @@ async def _read_page(call: S3Call, listing: Listing, after: str, before: int) ->
 def _entry(listing: Listing, key: str, version: Version) -> str:
     file = version.dated_file
     if version.is_deletion:
+        tag = "DeleteMarker"
         description = xml.field("LastModified", xml_date(file.modified_us))
     else:
+        tag = "Version"
         description = listing.describe(key, file)
-    return xml.element(
-        "DeleteMarker" if version.is_deletion else "Version",
-        listing.key_field("Key", key),
-        xml.fields(VersionId=id_of(version), IsLatest=version.is_latest),
-        description,
-        xml.element("Owner", OWNER),
+    return (
+        f"<{tag}>{listing.key_field('Key', key)}<VersionId>{id_of(version)}</VersionId>"
+        f"<IsLatest>{'true' if version.is_latest else 'false'}</IsLatest>{description}<Owner>{OWNER}</Owner></{tag}>"
     )

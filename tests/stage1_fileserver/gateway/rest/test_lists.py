@@ -38,6 +38,12 @@ def test_a_file_in_a_list(web: Web) -> None:
     assert web("GET", "/files?prefix=nothing/").json == {"files": [], "version": ANY, "next": None}
 
 
+def test_folders_that_outgrow_their_buffer_are_all_listed(web: Web) -> None:
+    folders = [f"wide/{number:03}{'ü' * 480}/" for number in range(600)]
+    web.write(*folders)
+    assert web("GET", "/files?prefix=wide/&delimiter=/").json["folders"] == folders
+
+
 def test_pages(web: Web) -> None:
     every = [f"pages/{number:02}" for number in range(10)]
     for name in every:
