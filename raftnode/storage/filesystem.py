@@ -88,6 +88,9 @@ class FileSystem(Protocol):
         If this fails, any part may have been done.
         """
 
+    def begin_flush(self, handle: int) -> None:
+        """Start writing a file to disk, so that the flushes of several files overlap. This guarantees nothing."""
+
     def flush(self, handle: int) -> None:
         """Flush the file's contents and length to disk (fdatasync)."""
 
@@ -241,6 +244,10 @@ class OsFileSystem:
         if self._appended.get(handle) is not None:
             del self._appended[handle]
             make_plain(handle)
+
+    def begin_flush(self, handle: int) -> None:
+        """See FileSystem."""
+        portable.drop_cached(handle)  # Linux starts to write the dirty pages, and keeps them.
 
     def flush(self, handle: int) -> None:
         """See FileSystem."""

@@ -17,7 +17,7 @@ from fileserver.lab.torture.network.shapes import Links
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.queries import ListFiles, Log, ReadEntry
 from fileserver.server.backend.differences import REPORT_KIND
-from fileserver.server.blobs.messages import BlobAhead, BlobList, decode
+from fileserver.server.blobs.messages import BlobAhead, BlobBundle, BlobList, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
@@ -242,6 +242,9 @@ def _(message: ApplicationMessage) -> str:
     about = decode(message)
     if isinstance(about, BlobAhead):
         return f"the first blob of staging {about.staging.number} in session {about.staging.session}"
+    if isinstance(about, BlobBundle):
+        numbers = ", ".join(str(blob_id.number) for blob_id in about.ids)
+        return f"blobs {numbers}: {'bundle' if about.contents else 'request for a bundle'}"
     if isinstance(about, BlobList):
         return f"blobs {', '.join(str(blob_id.number) for blob_id in about.ids)}: {about.step.name.lower()}"
     return f"blob {about.blob_id.number} from block {about.first}: {about.kind.name.lower()}"

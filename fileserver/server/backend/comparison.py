@@ -9,9 +9,9 @@ Before it reports its digest, each server also scrubs its log, its snapshots and
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from hashlib import blake2b
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.model.commands import Proposal, ReportDigest
 from fileserver.model.content.blobs import Extent
@@ -21,6 +21,7 @@ from fileserver.model.files import File
 from fileserver.model.health.status import CheckpointStatus
 from fileserver.model.names import path_of
 from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.reader import READ_AT_ONCE, bytes_to_read
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables.checkpoint import CheckpointState
@@ -37,6 +38,20 @@ UNREADABLE_PAUSE_US: Final = 1_000_000
 UNREADABLE_ATTEMPTS: Final = 120
 """After this many failed reads, the comparison gives up: its view keeps deleted content from being freed."""
 DIGEST_BYTES: Final = 16
+
+
+class _Run(NamedTuple):
+    """Bytes to hash that are in memory, and the extent that follows them, if any."""
+
+    name: bytes
+    """The file that has the extent."""
+    loose: list[bytes]
+    extent: Extent | None
+
+    @property
+    def read_bytes(self) -> int:
+        """How much has to be read for it."""
+        return 0 if self.extent is None else bytes_to_read(self.extent)
 
 
 class Comparison:
@@ -151,20 +166,22 @@ class Comparison:
 
     async def _add(self, digest: blake2b, files: Sequence[tuple[bytes, File]], checkpoint: CheckpointState) -> bool:
         """Hash files. Return False if one can't be read, or if there is a later checkpoint."""
-        pieces: list[bytes] = []
-        for name, file in files:
-            pieces.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
-            pieces.append(checkpoint.details_of(file))
-            for piece in pieces_of(file.content):
-                if isinstance(piece, bytes):
-                    pieces.append(piece)
+        for batch in READ_AT_ONCE.split(_runs(files, checkpoint), lambda run: run.read_bytes):
+            extents = [run.extent for run in batch if run.extent is not None and not is_hole(run.extent)]
+            if extents and self._store.checkpoint is not checkpoint:
+                return False
+            checked = iter(await self._blobs.check(extents) if extents else ())
+            pieces: list[bytes] = []
+            for name, loose, extent in batch:
+                pieces += loose
+                if extent is None:
                     continue
-                if (loaded := await self._load(name, piece, checkpoint)) is None:
+                loaded = None if is_hole(extent) else next(checked)
+                if (loaded := loaded or await self._load(name, extent, checkpoint)) is None:
                     return False
-                self.large_bytes += len(piece)
-                await self._runtime.run_blocking(_update, digest, pieces + loaded)
-                pieces = []
-        await self._runtime.run_blocking(_update, digest, pieces)
+                self.large_bytes += len(extent)
+                pieces += loaded
+            await self._runtime.run_blocking(_update, digest, pieces)
         return True
 
     async def _load(self, name: bytes, extent: Extent, checkpoint: CheckpointState) -> list[bytes] | None:
@@ -191,6 +208,21 @@ class Comparison:
 
         proposal = Proposal((ReportDigest(checkpoint.name, self._node.options.server_id, digest.encode()),))
         self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
+
+
+def _runs(files: Sequence[tuple[bytes, File]], checkpoint: CheckpointState) -> Iterator[_Run]:
+    """Yield all that is hashed of some files, in at least one run."""
+    loose: list[bytes] = []
+    for name, file in files:
+        loose.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
+        loose.append(checkpoint.details_of(file))
+        for piece in pieces_of(file.content):
+            if isinstance(piece, bytes):
+                loose.append(piece)
+            else:
+                yield _Run(name, loose, piece)
+                loose = []
+    yield _Run(b"", loose, None)
 
 
 def _next_files(checkpoint: CheckpointState) -> list[tuple[bytes, File]] | None:

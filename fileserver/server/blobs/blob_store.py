@@ -20,7 +20,7 @@ from fileserver.server.blobs.distributor import BlobDistributor
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FETCHERS, SPARE_FETCHERS, Fetch, FetchQueue, FirstPeer
 from fileserver.server.blobs.fetcher import BlobFetcher
-from fileserver.server.blobs.messages import BlobAhead, BlobList, Kind, Step, decode
+from fileserver.server.blobs.messages import BlobAhead, BlobBundle, BlobList, Kind, Step, decode
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.pusher import BlobPusher
 from fileserver.server.blobs.reader import READERS, BlobReader, ReadCallback
@@ -104,7 +104,7 @@ class BlobStore:
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
-        workers = [self.reader.run] * READERS + [self.fetcher.run] * FETCHERS
+        workers = [self.reader.run] * READERS + [self.fetcher.run] * FETCHERS + [self.fetcher.run_bundles]
         spares = [partial(self.fetcher.run, is_spare=True)] * SPARE_FETCHERS
         retry = partial(self.fetcher.retry, self.options.repair_pause_us)
         return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry, *workers, *spares
@@ -185,10 +185,18 @@ class BlobStore:
         else:
             done(fetch.blocks and extent.from_blocks(dict(enumerate(fetch.blocks))))
 
+    async def check(self, extents: Sequence[Extent]) -> list[list[bytes] | None]:
+        """Check the files of extents, even of those in memory. Return the bytes of each that this server has."""
+        found = await self.reader.read_files(extents, OpenMode.VERIFY)
+        return [
+            extent.from_memory() or (extent.from_blocks(blocks) if blocks else None)
+            for extent, blocks in zip(extents, found, strict=True)
+        ]
+
     async def load_and_check(self, extent: Extent) -> list[bytes] | None:
         """Return what `load` would get, and check the file even if its bytes are in memory."""
-        blocks = await self.reader.read_file(extent.blob, extent.block_numbers, OpenMode.VERIFY)
-        if pieces := extent.from_memory() or (blocks and extent.from_blocks(blocks)):
+        (pieces,) = await self.check([extent])
+        if pieces:
             return pieces
         return await outcome_of(partial(self.load, extent), self._runtime.signal())
 
@@ -249,6 +257,8 @@ class BlobStore:
         elif isinstance(decoded, BlobAhead):
             self.pusher.hold(sender, decoded)
             self.distributor.spread_promised()
+        elif isinstance(decoded, BlobBundle):
+            self.exchange.receive_bundle(sender, decoded)
         elif decoded.kind is Kind.PUSH:
             self.pusher.accept(sender, decoded.blob_id, decoded.blocks)
             self.distributor.receive(sender, BlobList(Step.OFFER, (decoded.blob_id,)))

@@ -1,13 +1,15 @@
 """The directory with a server's blobs. All methods block, and reads may run in other threads than the rest.
 
-A blob is written under a temporary name, flushed and renamed. So a file with a blob's name was complete once.
+A blob is written under a temporary name, flushed and renamed. So a file with a blob's name was complete once. Several
+blobs can take each of these steps together, which lets the file system share one commit among their flushes.
+
 Files are never moved, so reads and removals try each of a blob's places (:mod:`fileserver.host.blob_format`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -27,10 +29,12 @@ from fileserver.store.content.blob_counts import BlobCounts
 from raftnode.disk_tasks.scrub_schedule import ScrubSchedule
 from raftnode.runtime import Runtime
 from raftnode.storage.errors import TEMPORARY_ERRORS, DiskHealth
-from raftnode.storage.filesystem import FileSystem, OpenMode, opened
+from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 
 DIRECTORY_NAME: Final = "content"
-_TEMPORARY_NAME: Final = "next.tmp"
+WRITTEN_TOGETHER_MAX: Final = 8
+"""Each takes one of the few file descriptors that clients can't use up."""
+_TEMPORARY_NAMES: Final = ("next.tmp", *(f"next-{number}.tmp" for number in range(1, WRITTEN_TOGETHER_MAX)))
 _SCRUB_SCHEDULE_NAME: Final = "scrub"
 
 
@@ -55,12 +59,12 @@ class BlobDirectory:
 
     def path_of(self, blob_id: BlobId) -> Path:
         """Return where a blob's file is written. This doesn't block."""
-        return self._paths_of(blob_id)[0]
+        return next(self._paths_of(blob_id))
 
-    def _paths_of(self, blob_id: BlobId) -> list[Path]:
-        """Return where a blob's file may be, the likelier place first."""
-        paths = [self.path / place for place in places_of(blob_id, self._run_blobs)]
-        return paths if self._uses_folders else paths[::-1]
+    def _paths_of(self, blob_id: BlobId) -> Iterator[Path]:
+        """Yield where a blob's file may be, the likelier place first. Building a path costs as much as opening it."""
+        places = places_of(blob_id, self._run_blobs)
+        return map(self.path.joinpath, places if self._uses_folders else reversed(places))
 
     def find(self, blob_id: BlobId) -> Path:
         """Return where a blob's file is, or else where it belongs."""
@@ -75,17 +79,20 @@ class BlobDirectory:
 
     def ids(self) -> BlobCounts:
         """Return the blobs that have a file. Raises DiskFailed."""
-        ids, _ = self._scan()
+        ids, _, _ = self._scan()
         return ids
 
-    def _scan(self) -> tuple[BlobCounts, list[Path]]:
-        """Return the blobs that have a file, and the folders."""
+    def _scan(self) -> tuple[BlobCounts, list[Path], list[Path]]:
+        """Return the blobs that have a file, the folders, and the temporary files."""
         names = self._list(self.path)
         ids = BlobCounts(ids_among(names))
-        folders = [self.path / name for name in sorted({*FOLDERS}.intersection(names))]
+        folders = _paths_among(self.path, names, FOLDERS)
+        temporaries = _paths_among(self.path, names, _TEMPORARY_NAMES)
         for folder in folders:
-            ids.update(ids_among(self._list(folder)), only_once=True)
-        return ids, folders
+            names = self._list(folder)
+            ids.update(ids_among(names), only_once=True)
+            temporaries += _paths_among(folder, names, _TEMPORARY_NAMES)
+        return ids, folders, temporaries
 
     def _list(self, path: Path) -> list[str]:
         try:
@@ -133,27 +140,45 @@ class BlobDirectory:
             DiskFull, OSError: there is no room, the process lacks resources, or the file was removed. Try again later.
             DiskFailed: nothing more can be written.
         """
+        self.write_together([(blob_id, blocks)])
+
+    def write_together(self, blobs: Sequence[tuple[BlobId, Sequence[bytes]]]) -> None:
+        """Like `write`, for up to `WRITTEN_TOGETHER_MAX` blobs. After an error, any of them may have a file."""
         self._health.require()
         filesystem = self._filesystem
-        path = self.path_of(blob_id)
-        temporary = path.with_name(_TEMPORARY_NAME)
-        footer = encode_footer(blob_id, blocks)
-        handle = None
+        contents = [[*blocks, encode_footer(blob_id, blocks)] for blob_id, blocks in blobs]
+        paths = [self.path_of(blob_id) for blob_id, _ in blobs]
+        temporaries = [path.with_name(_TEMPORARY_NAMES[place]) for place, path in enumerate(paths)]
+        handles: list[int] = []
         try:
-            handle = self._create(temporary)
-            try:
-                filesystem.append(handle, [*blocks, footer], 0)
-            finally:
-                filesystem.close(handle)
-            filesystem.rename(temporary, path)
-            self._unflushed.add(path.parent)
+            with ExitStack() as open_files:
+                for temporary in temporaries:
+                    handles.append(self._create(temporary))
+                    open_files.callback(filesystem.close, handles[-1])
+                self._fill_and_flush(handles, contents)
+            for temporary, path in zip(temporaries, paths, strict=True):
+                filesystem.rename(temporary, path)
+                self._unflushed.add(path.parent)
         except OSError as error:
-            with suppress(OSError):
-                filesystem.unlink(temporary)
-            was_removed = handle is not None and isinstance(error, FileNotFoundError)
+            for temporary in temporaries:
+                with suppress(OSError):
+                    filesystem.unlink(temporary)
+            was_removed = bool(handles) and isinstance(error, FileNotFoundError)
             if was_removed or error.errno in TEMPORARY_ERRORS:
                 raise
-            raise self._health.error_for("writing", temporary, error) from error
+            raise self._health.error_for("writing", temporaries[0], error) from error
+
+    def _fill_and_flush(self, handles: list[int], contents: list[list[bytes]]) -> None:
+        filesystem = self._filesystem
+        if len(handles) == 1:  # This bypasses the page cache, and takes one call.
+            filesystem.append(handles[0], contents[0], 0)
+            return
+        for handle, content in zip(handles, contents, strict=True):
+            write_all(filesystem, handle, content, 0, flush=False)
+        for handle in handles:
+            filesystem.begin_flush(handle)
+        for handle in handles:
+            filesystem.flush(handle)
 
     def _create(self, path: Path) -> int:
         try:
@@ -196,9 +221,8 @@ class BlobDirectory:
 
     def recover(self) -> BlobCounts:
         """Clean up after the server's last run, and return the blobs that have a durable file. Raises DiskFailed."""
-        self._unlink([self.path / _TEMPORARY_NAME])
-        ids, folders = self._scan()
-        self._unlink(folder / _TEMPORARY_NAME for folder in folders)
+        ids, folders, temporaries = self._scan()
+        self._unlink(temporaries)
         self._unflushed.update(folders)
         if folders:  # The snapshot may be older than the upgrade.
             self._uses_folders = True
@@ -214,3 +238,8 @@ class BlobDirectory:
     def scrub_schedule(self, period_us: int, runtime: Runtime) -> ScrubSchedule:
         """Return the scrubber's schedule, whose file is beside the directory. This doesn't block."""
         return ScrubSchedule(self._filesystem, self.path.with_name(_SCRUB_SCHEDULE_NAME), period_us, runtime)
+
+
+def _paths_among(directory: Path, names: list[str], wanted: Iterable[str]) -> list[Path]:
+    """Return the paths of the wanted names that a directory has."""
+    return [directory / name for name in sorted({*wanted}.intersection(names))]

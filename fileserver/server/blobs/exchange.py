@@ -1,4 +1,8 @@
-"""Gets blobs from other servers, and answers their requests."""
+"""Gets blobs from other servers, and answers their requests.
+
+Small blobs are first requested in *bundles*, from one server. Like a push, a bundle is only a shortcut: it says nothing
+about the blobs that it lacks. Those are fetched one by one, which asks every server and tells damage from deletion.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +10,15 @@ from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import chain
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 
 from fileserver.host.blob_format import BlobDamaged, encode_footer
-from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.content.blobs import BLOCK_BYTES, BlobId, BlobIds
+from fileserver.model.versions import BLOB_BUNDLES_SINCE
 from fileserver.server.blobs.fetch_queue import Fetch
-from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
+from fileserver.server.blobs.messages import REQUESTS, BlobBundle, BlobMessage, Kind
 from fileserver.server.blobs.progress import InflowWatch
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates
@@ -33,10 +38,13 @@ _SILENCE_US_MAX: Final = 10_000_000
 _OVERDUE_MAX: Final = 256
 _LOOK_US: Final = 100_000
 
+_Subject: TypeAlias = BlobId | BlobIds
+"""The blob or the bundle that a request is about."""
+
 
 @attrs.define(eq=False)
 class _Request:
-    """Questions about one blob to one server, which are all in flight at once."""
+    """Questions about one blob or bundle to one server, which are all in flight at once."""
 
     kind: Kind
     unanswered: set[int]
@@ -48,6 +56,7 @@ class _Request:
     inflow: InflowWatch
     verdict: Kind | None = None
     """An answer other than blocks."""
+    is_bundle: bool = False
 
 
 @attrs.define(eq=False)
@@ -86,9 +95,9 @@ class BlobExchange:
         self._reader: Final = reader
         self._states: Final = states
         self._runtime: Final = runtime
-        self._requests: Final[dict[tuple[int, BlobId], _Request]] = {}
-        """By server and blob, oldest first."""
-        self._overdue: Final[OrderedDict[tuple[int, BlobId], int]] = OrderedDict()
+        self._requests: Final[dict[tuple[int, _Subject], _Request]] = {}
+        """By server and subject, oldest first."""
+        self._overdue: Final[OrderedDict[tuple[int, _Subject], int]] = OrderedDict()
         """When the last requests that timed out made progress. Only a late answer shows that the network is slow."""
         self._timeouts_us: Final[dict[int, int]] = {}
         self._preferred = 0
@@ -99,29 +108,44 @@ class BlobExchange:
         if message.kind in REQUESTS:
             self._answer(sender, message)
             return
-        key = (sender, message.blob_id)
-        now_us = self._runtime.now_us()
-        request = self._requests.get(key)
-        since_us = self._overdue.pop(key, None)
-        if since_us is None and request is not None:
-            since_us = request.progress_us
-        if since_us is not None:
-            self._timeouts_us[sender] = min(max((now_us - since_us) * _TIMEOUT_FACTOR, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
+        request = self._answered_request(sender, message.blob_id)
         if request is None or message.first not in request.unanswered:
             return
         if message.kind is Kind.PUSHED:
-            request.progress_us = now_us
+            request.progress_us = self._runtime.now_us()
             self._send(sender, message._replace(kind=request.kind))
             return
-        request.unanswered.remove(message.first)
-        if message.blocks:
-            request.parts[message.first] = message.blocks
-            self.advances += 1
-            self.fetched_bytes += sum(map(len, message.blocks))
-        else:
+        if not message.blocks:
             request.verdict = message.kind
+        self._add_answer(sender, request, message.first, message.blocks)
+
+    def receive_bundle(self, sender: int, bundle: BlobBundle) -> None:
+        """Handle a request for a bundle, or an answer."""
+        if not bundle.contents:
+            self._answer_bundle(sender, bundle.ids)
+        elif (request := self._answered_request(sender, bundle.ids)) and request.unanswered:
+            self._add_answer(sender, request, 0, bundle.contents)
+
+    def _answered_request(self, sender: int, subject: _Subject) -> _Request | None:
+        """Adjust a server's timeout to how long an answer has taken, and return the request if it is still open."""
+        request = self._requests.get((sender, subject))
+        since_us = self._overdue.pop((sender, subject), None)
+        if since_us is None and request is not None:
+            since_us = request.progress_us
+        if since_us is not None:
+            taken_us = self._runtime.now_us() - since_us
+            self._timeouts_us[sender] = min(max(taken_us * _TIMEOUT_FACTOR, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
+        return request
+
+    def _add_answer(self, sender: int, request: _Request, first: int, blocks: tuple[bytes, ...]) -> None:
+        request.unanswered.remove(first)
+        if blocks:
+            request.parts[first] = blocks
+            self.advances += 1
+            self.fetched_bytes += sum(map(len, blocks))
         if request.verdict or not request.unanswered:
             request.answered.set()
+        now_us = self._runtime.now_us()
         for (server, _), later in reversed(self._requests.items()):
             if server == sender:
                 later.progress_us = now_us
@@ -161,6 +185,22 @@ class BlobExchange:
             is_owed = request.kind is Kind.CLAIM or (is_created and blob_id not in self._store.stagings.promised)
             self._send(sender, request._replace(kind=Kind.DAMAGED if is_owed else Kind.UNKNOWN))
 
+    def _answer_bundle(self, sender: int, ids: BlobIds) -> None:
+        contents: dict[int, bytes] = {}
+
+        def add(place: int, blocks: list[bytes] | None) -> None:
+            contents[place] = b"".join(blocks or ())
+            if len(contents) == len(ids):
+                answer = BlobBundle(ids, tuple(contents[each] for each in range(len(ids))))
+                self._node.send(sender, answer.encode(), is_background=True)
+
+        for place, blob_id in enumerate(ids):
+            blob = self._store.sealer.table.get(blob_id)
+            if blob is not None and self._states.has(blob_id):
+                self._reader.read(blob.whole(), partial(add, place), caches=False)
+            else:
+                add(place, None)
+
     def _send_blocks(self, to: int, request: BlobMessage, blocks: list[bytes] | None) -> None:
         self._send(to, request._replace(kind=Kind.BLOCKS if blocks else Kind.DAMAGED, blocks=tuple(blocks or ())))
 
@@ -191,6 +231,24 @@ class BlobExchange:
         finally:
             for server in search.slow:
                 self._close(server, fetch.blob_id)
+
+    async def fetch_bundle(self, ids: BlobIds) -> dict[BlobId, bytes]:
+        """Ask the likeliest server once for small blobs, and return the intact ones that it has sent."""
+        node = self._node
+        servers = filter(node.supported_version, self._servers_to_ask(_Search(Fetch(ids[0]))))
+        server = next(servers, None)
+        if server is None or (node.supported_version(server) or 0) < BLOB_BUNDLES_SINCE:
+            return {}
+        if (server, ids) in self._requests or not node.send(server, BlobBundle(ids).encode()):
+            return {}
+        request = self._open(server, ids, Kind.REQUEST, {0}, {})
+        request.is_bundle = True
+        try:
+            await self._await_answers(server, ids)
+        finally:
+            self._requests.pop((server, ids), None)
+        received = zip(ids, request.parts.get(0, ()), strict=False)
+        return {blob_id: content for blob_id, content in received if _is_intact(blob_id, [content])}
 
     def _is_needed_by_leader(self, fetch: Fetch) -> bool:
         is_from_leader = fetch.source is not None and fetch.source.server == self._node.raft.leader_id
@@ -254,35 +312,37 @@ class BlobExchange:
             if verdict is not None or len(parts) == count or server in search.slow:
                 return verdict or Kind.UNKNOWN
         blocks = [*chain.from_iterable(map(parts.__getitem__, firsts))]
-        try:
-            encode_footer(blob_id, blocks)
-        except BlobDamaged:
-            return Kind.DAMAGED
-        return blocks
+        return blocks if _is_intact(blob_id, blocks) else Kind.DAMAGED
 
     def _ask(
         self, server: int, kind: Kind, blob_id: BlobId, firsts: Iterable[int], parts: dict[int, tuple[bytes, ...]]
     ) -> bool:
         """Send requests whose blocks will be added to ``parts``. Return whether to call `_await_answers`."""
         key = (server, blob_id)
-        runtime = self._runtime
         if key in self._requests:  # A probe and a request for the same blob would get each other's answers.
             return False
         self._overdue.pop(key, None)
         if self._node.supported_version(server) is None:
             return False
         sent = {first for first in firsts if self._send(server, BlobMessage(kind, blob_id, first))}
-        inflow = InflowWatch(self._node.inbox.inflows[server])
-        self._requests[key] = _Request(kind, sent, parts, runtime.signal(), runtime.now_us(), inflow)
+        self._open(server, blob_id, kind, sent, parts)
         return True
 
-    async def _await_answers(self, server: int, blob_id: BlobId, search: _Search | None = None) -> Kind | None:
+    def _open(
+        self, server: int, subject: _Subject, kind: Kind, sent: set[int], parts: dict[int, tuple[bytes, ...]]
+    ) -> _Request:
+        inflow = InflowWatch(self._node.inbox.inflows[server])
+        request = _Request(kind, sent, parts, self._runtime.signal(), self._runtime.now_us(), inflow)
+        self._requests[server, subject] = request
+        return request
+
+    async def _await_answers(self, server: int, subject: _Subject, search: _Search | None = None) -> Kind | None:
         """Wait until a request is answered or overdue, and return any answer other than blocks.
 
         If the search has to move on before that, leave the request open in `_Search.slow`.
         """
         runtime = self._runtime
-        request = self._requests[server, blob_id]
+        request = self._requests[server, subject]
         started_us = runtime.now_us()
         while self._expects_answer(server, request):
             inflow = request.inflow
@@ -293,7 +353,7 @@ class BlobExchange:
             if inflow.is_halfway:
                 patience_us = max(patience_us, _RETRANSMISSION_US)
             deadline_us = request.progress_us + patience_us
-            if search is not None and inflow.is_reliable:
+            if (search is not None or request.is_bundle) and inflow.is_reliable:
                 deadline_us = max(deadline_us, request.progress_us + _SILENCE_US_MAX)
             if runtime.now_us() >= deadline_us or (search is not None and search.delivered()):
                 break
@@ -307,16 +367,24 @@ class BlobExchange:
                 deadline_us = min(deadline_us, move_on_us)
             # Meanwhile the server may disconnect, or its answers to other requests may shorten the timeout.
             await runtime.wait_until(request.answered, min(deadline_us, runtime.now_us() + _LOOK_US))
-        self._close(server, blob_id)
+        self._close(server, subject)
         return request.verdict
 
     def _expects_answer(self, server: int, request: _Request) -> bool:
         return bool(request.unanswered) and request.verdict is None and self._node.supported_version(server) is not None
 
-    def _close(self, server: int, blob_id: BlobId) -> None:
+    def _close(self, server: int, subject: _Subject) -> None:
         """Stop collecting a request's answers. A late one still adjusts the server's timeout."""
-        request = self._requests.pop((server, blob_id))
+        request = self._requests.pop((server, subject))
         if self._expects_answer(server, request):
-            self._overdue[server, blob_id] = request.progress_us
+            self._overdue[server, subject] = request.progress_us
             if len(self._overdue) > _OVERDUE_MAX:
                 self._overdue.popitem(last=False)
+
+
+def _is_intact(blob_id: BlobId, blocks: Sequence[bytes]) -> bool:
+    try:
+        encode_footer(blob_id, blocks)
+    except BlobDamaged:
+        return False
+    return True

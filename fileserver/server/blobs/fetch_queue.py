@@ -10,7 +10,7 @@ import attrs
 
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.condition import Condition
-from fileserver.server.blobs.messages import Kind
+from fileserver.server.blobs.messages import BUNDLE_LIMITS, Kind, fits_bundle
 from raftnode.runtime import Runtime
 
 FETCHERS: Final = 8
@@ -55,6 +55,9 @@ class FetchQueue:
         self._waiting: Final[OrderedDict[BlobId, Fetch]] = OrderedDict()
         self._unawaited: Final[OrderedDict[BlobId, None]] = OrderedDict()
         """Repairs that no caller waits for. They go last, since a lost directory makes one of every blob."""
+        self._small: Final[OrderedDict[BlobId, None]] = OrderedDict()
+        """Such repairs of small blobs, which are tried in a bundle first."""
+        self._has_small: Final = Condition(runtime)
         self._running: Final[dict[BlobId, Fetch]] = {}
         self._work: Final = Condition(runtime)
         self._congestion: Final = Condition(runtime)
@@ -63,7 +66,7 @@ class FetchQueue:
     @property
     def unawaited(self) -> int:
         """How many queued attempts have no caller waiting."""
-        return len(self._unawaited)
+        return len(self._unawaited) + len(self._small)
 
     def add(
         self,
@@ -80,11 +83,15 @@ class FetchQueue:
         """
         fetch = self._running.get(blob_id) or self._waiting.get(blob_id)
         if fetch is None and done is None:
-            self._unawaited[blob_id] = None
-            self._work.notify_all()
+            if fits_bundle(blob_id) and blob_id not in self._unawaited:
+                self._small[blob_id] = None
+                self._has_small.notify_all()
+            else:
+                self.add_unbundled(blob_id)
             return
         if fetch is None:
             self._unawaited.pop(blob_id, None)
+            self._small.pop(blob_id, None)
             fetch = self._waiting[blob_id] = Fetch(blob_id)
             self._work.notify_all()
             self._wake_spares()
@@ -95,6 +102,21 @@ class FetchQueue:
             fetch.callbacks.append(done)
             if (source is None or source.has_vouched) and blob_id in self._waiting:
                 self._waiting.move_to_end(blob_id, last=False)
+
+    def add_unbundled(self, blob_id: BlobId) -> None:
+        """Make one attempt to fetch a blob by itself, after those that callers wait for."""
+        if blob_id not in self._running and blob_id not in self._waiting:
+            self._small.pop(blob_id, None)
+            self._unawaited[blob_id] = None
+            self._work.notify_all()
+
+    async def take_bundle(self) -> list[BlobId]:
+        """Wait for small blobs that no caller waits for. Pass those that the bundle lacks to `add_unbundled`."""
+        await self._has_small.wait_for(lambda: self._small)
+        ids = next(BUNDLE_LIMITS.split(self._small, lambda blob_id: blob_id.size))
+        for blob_id in ids:
+            del self._small[blob_id]
+        return ids
 
     async def take(self) -> Fetch:
         """Wait for the next attempt to make."""

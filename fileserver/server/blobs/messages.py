@@ -2,22 +2,27 @@
 
 The first string of an `ApplicationMessage` has a blob's number, size and checksum and the number of a block, in
 little-endian. In an answer of the kind `BLOCKS`, that block and the next ones follow. A `BlobList` has only one
-string, with ids. A `BlobAhead` has a session and a staging number, and then all blocks.
+string, with ids. A `BlobAhead` has a session and a staging number, and then all blocks. A `BlobBundle` has a string
+with ids, and in an answer one more for each blob.
 """
 
 from __future__ import annotations
 
 import enum
 import struct
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId, BlobIds, pack_ids, unpack_ids
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId, BlobIds, pack_ids, unpack_ids
+from fileserver.server.blobs.batching import BatchLimits
 from raftnode.attachments import ApplicationMessage
 
 _HEAD: Final = struct.Struct("<QIII")
 _STAGING: Final = struct.Struct("<QQ")
 AHEAD: Final = 42
 """The kind of a `BlobAhead`."""
+BUNDLE: Final = 43
+"""The kind of a `BlobBundle`."""
+BUNDLE_LIMITS: Final = BatchLimits(128, 1 << 20)
 
 
 class Kind(enum.IntEnum):
@@ -100,8 +105,40 @@ class BlobAhead(NamedTuple):
         return ApplicationMessage(AHEAD, (_STAGING.pack(*self.staging), *self.blocks))
 
 
-def decode(message: ApplicationMessage) -> BlobMessage | BlobList | BlobAhead:
+class BlobBundle(NamedTuple):
+    """A request for several small blobs, or the answer."""
+
+    ids: BlobIds
+    contents: tuple[bytes, ...] = ()
+    """In an answer, the bytes of each blob. They are empty if the sender has no copy, for whatever reason."""
+
+    def encode(self) -> ApplicationMessage:
+        """Return the message for the node."""
+        return ApplicationMessage(BUNDLE, (pack_ids(self.ids), *self.contents))
+
+
+AnyBlobMessage: TypeAlias = BlobMessage | BlobList | BlobAhead | BlobBundle
+
+
+def fits_bundle(blob_id: BlobId) -> bool:
+    """Return whether a blob is small enough for a `BlobBundle`."""
+    return blob_id.size <= BLOCK_BYTES
+
+
+def _decode_bundle(packed_ids: bytes = b"", *contents: bytes) -> BlobBundle:
+    ids = unpack_ids(packed_ids)
+    size_bytes = sum(blob_id.size for blob_id in ids)
+    if len(ids) > BUNDLE_LIMITS.items_max or size_bytes > BUNDLE_LIMITS.bytes_max or not all(map(fits_bundle, ids)):
+        raise ValueError(f"a bundle of {len(ids)} blobs with {size_bytes} bytes is too large")
+    if contents and len(contents) != len(ids):
+        raise ValueError(f"a bundle of {len(ids)} blobs has {len(contents)} contents")
+    return BlobBundle(ids, contents)
+
+
+def decode(message: ApplicationMessage) -> AnyBlobMessage:
     """Return what was encoded. Raises ValueError."""
+    if message.kind == BUNDLE:
+        return _decode_bundle(*message.strings)
     if message.kind == AHEAD:
         blocks = message.strings[1:]
         if not blocks or len(message.strings[0]) != _STAGING.size:

@@ -1,13 +1,14 @@
-"""Reads blobs from disk in worker threads."""
+"""Reads blobs from disk in worker threads. Small reads that wait together share one trip to a thread."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from typing import Final, TypeAlias
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.host.blob_format import BlobDamaged
-from fileserver.model.content.blobs import Blob, BlobId, Extent
+from fileserver.model.content.blobs import BLOCK_BYTES, Blob, BlobId, Extent
+from fileserver.server.blobs.batching import BatchLimits
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
@@ -17,9 +18,22 @@ from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode
 
 READERS: Final = 4
+READ_AT_ONCE: Final = BatchLimits(64, 256 << 10)
+"""Large reads go to separate threads, so that they overlap."""
 
 ReadCallback: TypeAlias = Callable[[list[bytes] | None], None]
 """Gets the bytes of an extent in pieces, or None if they are unavailable."""
+
+
+def bytes_to_read(extent: Extent) -> int:
+    """Return the size of the blocks that have an extent's bytes, or a little more."""
+    return min(len(extent.block_numbers) * BLOCK_BYTES, extent.blob.id.size)
+
+
+class _Read(NamedTuple):
+    extent: Extent
+    done: ReadCallback
+    caches: bool
 
 
 class BlobReader:
@@ -35,27 +49,36 @@ class BlobReader:
         self._cache: Final = cache
         self._writer: Final = writer
         self._runtime: Final = runtime
-        self._queue: Final[deque[tuple[Extent, ReadCallback, bool]]] = deque()
+        self._queue: Final[deque[_Read]] = deque()
         self._work: Final = Condition(runtime)
 
     def read(self, extent: Extent, done: ReadCallback, *, caches: bool = True) -> None:
         """Read an extent from memory or disk, and call back later."""
-        self._queue.append((extent, done, caches))
+        self._queue.append(_Read(extent, done, caches))
         self._work.notify_all()
 
     async def run(self) -> None:
-        """Execute one read after the other, until cancelled. Several tasks can do so."""
+        """Execute one batch of reads after the other, until cancelled. Several tasks can do so."""
         while True:
             await self._work.wait_for(lambda: self._queue)
-            await self._execute(*self._queue.popleft())
+            await self._execute(self._take_batch())
 
-    async def _execute(self, extent: Extent, done: ReadCallback, caches: bool) -> None:
-        pieces = extent.from_memory()
-        if pieces is None and (blocks := await self.read_file(extent.blob, extent.block_numbers)):
-            pieces = extent.from_blocks(blocks)
-            if caches:
+    def _take_batch(self) -> list[_Read]:
+        count = len(next(READ_AT_ONCE.split(self._queue, lambda read: bytes_to_read(read.extent))))
+        return [self._queue.popleft() for _ in range(count)]
+
+    async def _execute(self, batch: list[_Read]) -> None:
+        on_disk = []
+        for read in batch:
+            if pieces := read.extent.from_memory():
+                read.done(pieces)
+            else:
+                on_disk.append(read)
+        found = await self.read_files([read.extent for read in on_disk])
+        for (extent, done, caches), blocks in zip(on_disk, found, strict=True):
+            if blocks and caches:
                 self.keep(extent.blob, blocks)
-        done(pieces or extent.from_memory())
+            done(extent.from_blocks(blocks) if blocks else extent.from_memory())
 
     async def read_damaged(self, blob_id: BlobId) -> list[bytes] | None:
         """Return the blocks of a file that was missing or damaged, if it is intact now."""
@@ -79,17 +102,34 @@ class BlobReader:
         if blob.id in self._states.saved:
             self._cache.add(blob, blocks)
 
-    async def read_file(self, blob: Blob, numbers: range, mode: OpenMode = OpenMode.READ) -> dict[int, bytes] | None:
-        """Read blocks from their file even if they are in memory. Return None if there is no intact file."""
-        while blob.id in self._states.saved:
-            found = await self._runtime.run_blocking(self._read, blob.id, numbers, mode)
-            if isinstance(found, dict):
-                self.read_bytes += sum(map(len, found.values()))
-                return found
-            if found is not None:
-                if blob.id in self._states.saved:  # Otherwise another read has reported it.
-                    self._writer.repair(Trigger.READ_FAILED, blob, found)
-                return None
-            await self._runtime.sleep(RETRY_US)
-        self._writer.repair(Trigger.READ_FAILED, blob, "it is missing")
-        return None
+    async def read_files(
+        self, extents: Sequence[Extent], mode: OpenMode = OpenMode.READ
+    ) -> list[dict[int, bytes] | None]:
+        """Read the blocks of each extent from its file, even if they are in memory; None without an intact file."""
+        found: dict[int, dict[int, bytes]] = {}
+        unread = [*enumerate(extents)]
+        while unread := [(place, extent) for place, extent in unread if self._expects_file(extent.blob)]:
+            wanted = [(extent.blob.id, extent.block_numbers) for _, extent in unread]
+            outcomes = await self._runtime.run_blocking(self._read_each, wanted, mode)
+            postponed = []
+            for (place, extent), outcome in zip(unread, outcomes, strict=True):
+                if outcome is None:
+                    postponed.append((place, extent))
+                elif isinstance(outcome, dict):
+                    self.read_bytes += sum(map(len, outcome.values()))
+                    found[place] = outcome
+                elif extent.blob.id in self._states.saved:  # Otherwise another read has reported it.
+                    self._writer.repair(Trigger.READ_FAILED, extent.blob, outcome)
+            if unread := postponed:
+                await self._runtime.sleep(RETRY_US)
+        return [*map(found.get, range(len(extents)))]
+
+    def _expects_file(self, blob: Blob) -> bool:
+        """Return whether a blob has a file, and report it as missing if it should have one."""
+        is_saved = blob.id in self._states.saved
+        if not is_saved:
+            self._writer.repair(Trigger.READ_FAILED, blob, "it is missing")
+        return is_saved
+
+    def _read_each(self, wanted: list[tuple[BlobId, range]], mode: OpenMode) -> list[dict[int, bytes] | str | None]:
+        return [self._read(blob_id, numbers, mode) for blob_id, numbers in wanted]

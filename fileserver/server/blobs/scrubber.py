@@ -7,11 +7,13 @@ start and every hour.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 import attrs
 
 from fileserver.model.content.blobs import BlobId
+from fileserver.server.blobs.batching import BatchLimits
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
@@ -28,7 +30,7 @@ FILE_BYTES_MIN: Final = 64 << 10
 """A smaller file counts as this much, since opening it costs more than reading it."""
 _PRESENCE_US: Final = 3600_000_000
 _REPORTED_AT_ONCE: Final = 100
-_SKIPPED_AT_ONCE: Final = 500
+_CHECKED_AT_ONCE: Final = 32
 _REPAIRS_MAX: Final = 50_000
 """Each pending repair takes memory, and a lost directory needs one for every blob."""
 
@@ -96,7 +98,7 @@ class Scrubber:
                 if self._node.disk_space.may_lack_attachments:
                     self._states.apply(Trigger.PROMISED, blob_id)  # There may never have been room for it.
                 elif not self._states.has(blob_id):
-                    await self._check(blob_id)
+                    await self._check([blob_id])
                 if count % _REPORTED_AT_ONCE == 0:
                     await self._runtime.sleep(0)
             await self._runtime.sleep(0)
@@ -111,26 +113,31 @@ class Scrubber:
     async def _check_slice(self, schedule: ScrubSchedule) -> None:
         """Read the rest of the slice at the schedule's position, and move on to the next."""
         group, first_number = schedule.position
-        ids = sorted(self._store.sealer.table.ids_in(group % SLICES))
-        for count, blob_id in enumerate(ids, 1):
-            if blob_id.number >= first_number and blob_id in self._states.saved:
-                await self._check(blob_id)
-                schedule.position = ScrubPosition(group, blob_id.number + 1)
-                size_bytes = max(blob_id.size, FILE_BYTES_MIN)
-                self._unsaved_bytes += size_bytes
-                if self._unsaved_bytes >= self._options.scrubbed_at_once_bytes:
-                    self._unsaved_bytes = 0
-                    await schedule.save()
-                await self._runtime.sleep(size_bytes * 1_000_000 // self._options.scrubbed_bytes_per_second)
-            elif count % _SKIPPED_AT_ONCE == 0:
-                await self._runtime.sleep(0)
+        options = self._options
+        ids = sorted(each for each in self._store.sealer.table.ids_in(group % SLICES) if each.number >= first_number)
+        limits = BatchLimits(_CHECKED_AT_ONCE, min(_CHECKED_AT_ONCE * FILE_BYTES_MIN, options.scrubbed_at_once_bytes))
+        for batch in limits.split(ids, _counted_bytes):
+            saved = [blob_id for blob_id in batch if blob_id in self._states.saved]
+            await self._check(saved)
+            schedule.position = ScrubPosition(group, batch[-1].number + 1)
+            size_bytes = sum(map(_counted_bytes, saved))
+            self._unsaved_bytes += size_bytes
+            if self._unsaved_bytes >= options.scrubbed_at_once_bytes:
+                self._unsaved_bytes = 0
+                await schedule.save()
+            await self._runtime.sleep(size_bytes * 1_000_000 // options.scrubbed_bytes_per_second)
         schedule.position = ScrubPosition(group + 1, 0)
 
-    async def _check(self, blob_id: BlobId) -> None:
+    async def _check(self, ids: Iterable[BlobId]) -> None:
         sealer = self._store.sealer
-        blob = sealer.table.get(blob_id)
         # Blobs with higher numbers are for a snapshot that is being installed.
-        if blob is not None and blob_id.number < sealer.next_number:
-            blocks = await self._reader.read_file(blob, blob_id.block_numbers, OpenMode.VERIFY)
-            if blocks and not blob.blocks and self._cache.has_room(blob_id.size):
+        created = [blob_id for blob_id in ids if blob_id.number < sealer.next_number]
+        blobs = [blob for blob in map(sealer.table.get, created) if blob is not None]
+        found = await self._reader.read_files([blob.whole() for blob in blobs], OpenMode.VERIFY)
+        for blob, blocks in zip(blobs, found, strict=True):
+            if blocks and not blob.blocks and self._cache.has_room(blob.id.size):
                 self._reader.keep(blob, blocks)
+
+
+def _counted_bytes(blob_id: BlobId) -> int:
+    return max(blob_id.size, FILE_BYTES_MIN)

@@ -24,10 +24,11 @@ import attrs
 
 from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.content.blobs import Blob, BlobId
+from fileserver.server.blobs.batching import BatchLimits
 from fileserver.server.blobs.blob_heap import BlobHeap
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
-from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.directory import WRITTEN_TOGETHER_MAX, BlobDirectory
 from fileserver.server.blobs.fetch_queue import FetchQueue
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.states import BlobState, BlobStates, Trigger
@@ -42,6 +43,10 @@ from raftnode.storage.shortage import Shortage
 RETRY_US: Final = 250_000
 _WRITTEN_AT_ONCE: Final = 64
 """Each file takes a flush, and the log may be waiting for the end of the batch."""
+_WRITTEN_TOGETHER: Final = BatchLimits(WRITTEN_TOGETHER_MAX, 256 << 10)
+"""Larger blobs are written one by one, which keeps them out of the page cache."""
+_BACKLOG_MAX: Final = 8 * _WRITTEN_AT_ONCE
+"""Bundles wait while more blobs are unsaved. A small blob takes far more memory than its bytes."""
 _RELEASES_MAX: Final = 3
 """A blob may need inodes for two folders too. If others keep taking what the reserve frees, more wouldn't help."""
 _FILE_OVERHEAD_BYTES: Final = 16 << 10
@@ -196,6 +201,11 @@ class BlobWriter:
         if self.is_behind and self.disk_full is None:
             await self._progress.wait()
 
+    async def wait_for_backlog(self) -> None:
+        """Wait until little is unsaved, unless the disk is full. A bundle may have more blobs than a batch saves."""
+        while (self.is_behind or len(self._states.unsaved) > _BACKLOG_MAX) and self.disk_full is None:
+            await self._progress.wait()
+
     async def flush(self) -> None:
         """Wait until all blobs that exist now are durable, or won't be needed after a crash. Raises DiskFull.
 
@@ -253,8 +263,7 @@ class BlobWriter:
             if batch and is_reserve_short and not uses_reserve:
                 disk_full = DiskFull("the rest of the disk is reserved for the log and the next snapshot")
             elif batch:
-                write = self._write_with_reserve if uses_reserve else self._directory.write
-                await self.timer.run(self._write, write, batch, outcomes)
+                await self.timer.run(self._write, batch, outcomes, uses_reserve)
         except DiskFull as error:
             disk_full = DiskFull(str(error))  # Its traceback would keep the batch in memory.
         except OSError:
@@ -297,23 +306,38 @@ class BlobWriter:
                 break
         self._directory.write(blob_id, blocks)
 
-    def _write(self, write: Callable[[BlobId, Sequence[bytes]], None], batch: _Batch, outcomes: list[str]) -> None:
+    def _write(self, batch: _Batch, outcomes: list[str], uses_reserve: bool) -> None:
         """Write blobs in a worker thread. Add an outcome for each: empty, or how its blocks are damaged."""
+        write = self._write_with_reserve if uses_reserve else self._directory.write
         written = []
         try:
-            for blob_id, blocks, pending_digest in batch:
-                if pending_digest is not None:
-                    pending_digest()  # Hashing releases the GIL, so here it doesn't hold up the event loop.
-                try:
-                    write(blob_id, blocks)
-                    written.append("")
-                except BlobDamaged as damage:
-                    written.append(f"in memory, {damage}")
-                self.timer.note_progress()
+            for group in _WRITTEN_TOGETHER.split(batch, lambda unsaved: unsaved.id.size):
+                for unsaved in group:
+                    if unsaved.pending_digest is not None:
+                        unsaved.pending_digest()  # Hashing releases the GIL, so here it doesn't hold up the event loop.
+                if len(group) > 1 and not uses_reserve and self._try_together(group):
+                    written += [""] * len(group)
+                    self.timer.note_progress()
+                    continue
+                for blob_id, blocks, _ in group:
+                    try:
+                        write(blob_id, blocks)
+                        written.append("")
+                    except BlobDamaged as damage:
+                        written.append(f"in memory, {damage}")
+                    self.timer.note_progress()
         finally:
             if written:
                 self._directory.flush()
                 outcomes += written
+
+    def _try_together(self, group: _Batch) -> bool:
+        """Return False if the blobs have to be written one by one, to save as many as possible."""
+        try:
+            self._directory.write_together([(unsaved.id, unsaved.blocks) for unsaved in group])
+        except (BlobDamaged, DiskFull, OSError):
+            return False
+        return True
 
     def _written(self, blob_id: BlobId, damage: str) -> None:
         self.apply(Trigger.DROPPED if damage else Trigger.WRITTEN, blob_id)

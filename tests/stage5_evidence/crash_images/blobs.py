@@ -68,7 +68,8 @@ def record() -> list[Operation]:
 
     write(FIRST, LARGE, TINY)
     flush()
-    write(EVEN, FIRST)
+    directory.write_together([(blob_id, cut(BLOBS[blob_id])) for blob_id in (EVEN, FIRST)])
+    written.add(EVEN)
     written.remove(TINY)
     flushed.remove(TINY)
     directory.remove([TINY])

@@ -260,6 +260,9 @@ class Recorder:
         if start < size_bytes:
             write_all(self, handle, [bytes(size_bytes - start)], start, flush=False)
 
+    def begin_flush(self, handle: int) -> None:
+        """See FileSystem. Any unflushed write may survive a power cut anyway."""
+
     def flush(self, handle: int) -> None:
         """See FileSystem."""
         number, name = self._handles[handle]

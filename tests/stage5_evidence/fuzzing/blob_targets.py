@@ -14,7 +14,16 @@ from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs import directory, messages
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, Kind, StagingKey, Step, decode
+from fileserver.server.blobs.messages import (
+    BlobAhead,
+    BlobBundle,
+    BlobList,
+    BlobMessage,
+    Kind,
+    StagingKey,
+    Step,
+    decode,
+)
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, write_all
@@ -48,6 +57,7 @@ def message_examples() -> list[bytes]:
     ]
     encoded += [BlobList(step, (ID, ID)).encode() for step in Step]
     encoded.append(BlobAhead(StagingKey(1, 2), (CONTENT,)).encode())
+    encoded += [BlobBundle((ID, ID), contents).encode() for contents in ((), (CONTENT, b""))]
     return [bytes([each.kind]) + b"|".join(each.strings) for each in encoded]
 
 

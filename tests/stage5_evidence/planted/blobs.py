@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from fileserver.lab.simulation.cluster.blob_files import WatchedDirectory
 from fileserver.lab.simulation.cluster.disks import TimedDisk
-from fileserver.model.content.blobs import Blob
+from fileserver.model.content.blobs import Blob, Extent
 from fileserver.server.blobs import directory
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
@@ -122,14 +122,15 @@ class BlobRemovedUnderReader(_BlobBug):
     def start(self) -> None:
         """Remove a blob that no file has any more, although a reply is about to read it."""
         super().start()
-        read_file, files = self.blobs.reader.read_file, self.blob_files
+        read_files, files = self.blobs.reader.read_files, self.blob_files
 
-        async def unpinned(blob: Blob, numbers: range, *mode: OpenMode) -> dict[int, bytes] | None:
-            if not self.cluster.blobs.is_needed(blob.id) and files.is_intact(blob.id):
-                BlobDirectory(self.disk, self.directory, self.storage.health).remove([blob.id])
-            return await read_file(blob, numbers, *mode)
+        async def unpinned(extents: Sequence[Extent], *mode: OpenMode) -> list[dict[int, bytes] | None]:
+            for blob in (extent.blob for extent in extents):
+                if not self.cluster.blobs.is_needed(blob.id) and files.is_intact(blob.id):
+                    BlobDirectory(self.disk, self.directory, self.storage.health).remove([blob.id])
+            return await read_files(extents, *mode)
 
-        self.blobs.reader.read_file = unpinned
+        self.blobs.reader.read_files = unpinned
 
 
 class CatchingUpStartsOver(_BlobBug):

@@ -19,9 +19,10 @@ from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.content.blob_checksums import checksum_of
 from fileserver.model.content.blobs import Blob, BlobId, Extent
 from fileserver.model.content.contents import cut
+from fileserver.model.versions import BLOB_BUNDLES_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
-from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, Kind, Step
+from fileserver.server.blobs.messages import AnyBlobMessage, BlobAhead, BlobBundle, BlobList, Kind, Step
 from fileserver.server.blobs.reader import ReadCallback
 from fileserver.store.formats.batches import blobs_in
 from fileserver.store.formats.survey import SnapshotSurvey
@@ -197,7 +198,7 @@ class BlobFiles:
         if server.environment.consistency.past.limits_vary:
             self.note_harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
 
-    def check_sent(self, message: BlobMessage | BlobList | BlobAhead, receiver: BlobFiles) -> None:
+    def check_sent(self, message: AnyBlobMessage, receiver: BlobFiles) -> None:
         """Check a message to another server."""
         who = f"server {self._server.server_id}"
         if isinstance(message, BlobAhead):
@@ -208,13 +209,31 @@ class BlobFiles:
             if message.step in (Step.STORED, Step.REPLICATED) and (lacking := [*filter(self._lacks, message.ids)]):
                 raise Violation(f"{who} says that it has stored {lacking}")
             return
+        if isinstance(message, BlobBundle):
+            self._check_bundle(message, receiver._server)
+            return
         blob_id = message.blob_id
         if message.kind is Kind.GONE and self._server.cluster.blobs.is_needed(blob_id):
             raise Violation(f"{who} says that {blob_id} is gone, and it is still needed")
-        if message.kind is Kind.REQUEST and file_name(blob_id) in self.names_at_start and self.has_good_copy(blob_id):
-            raise Violation(f"{who} fetches {blob_id}, which it has")
+        if message.kind is Kind.REQUEST:
+            self._check_request(blob_id)
         if message.kind in (Kind.GONE, Kind.DAMAGED):
             receiver.excused.add(blob_id)
+
+    def _check_request(self, blob_id: BlobId) -> None:
+        if file_name(blob_id) in self.names_at_start and self.has_good_copy(blob_id):
+            raise Violation(f"server {self._server.server_id} fetches {blob_id}, which it has")
+
+    def _check_bundle(self, bundle: BlobBundle, receiver: Owner) -> None:
+        if not bundle.contents:
+            if receiver.node.options.versions[-1].number < BLOB_BUNDLES_SINCE:
+                raise Violation(f"server {receiver.server_id} is asked for a bundle, which its release can't read")
+            for blob_id in bundle.ids:
+                self._check_request(blob_id)
+        for blob_id, content in zip(bundle.ids, bundle.contents, strict=False):
+            self._server.environment.events["bundled" if content else "not bundled"] += 1
+            if content and content != self._known[blob_id]:
+                raise Violation(f"server {self._server.server_id} sends wrong bytes of {blob_id}")
 
     def check_alarm(self, path: object) -> None:
         """Check that a file which the server reports as damaged is."""

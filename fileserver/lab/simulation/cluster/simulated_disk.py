@@ -433,6 +433,9 @@ class SimulatedDisk:
             raise
         file.flush()
 
+    def begin_flush(self, handle: int) -> None:
+        """See FileSystem. Any unflushed write may survive a power cut anyway."""
+
     def flush(self, handle: int) -> None:
         """See FileSystem."""
         path, file = self._opened(handle)

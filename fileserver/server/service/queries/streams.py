@@ -49,6 +49,7 @@ from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.queries.digests import Digester
 from fileserver.server.service.queries.fingerprints import KnownContent, fingerprints_of
 from fileserver.server.service.queries.kept_streams import KeptStreams, Pages
+from fileserver.server.service.queries.read_ahead import ReadAhead
 from fileserver.server.service.queries.reader import Reader
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
 from fileserver.store.formats.dumped_rows import dumped_row
@@ -376,8 +377,8 @@ class Streams:
                     continue
                 if query.with_digests:
                     files = yield from self._digester.describe(files, partial(self._load, caller))
-                elif query.skips_lost:
-                    files = yield from self._without_lost(caller, files)
+                else:
+                    files = yield from self._prepared(caller, query, files)
                 yield from self._pages(caller, query, FilePage(files, clock_us))
             if view not in self._dumps:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
@@ -444,30 +445,43 @@ class Streams:
         """Yield files after their fingerprints. Content that the client has is neither read nor sent."""
         fingerprints = yield from fingerprints_of(page.files, self._store)
         for files in known.emptied(page.files, fingerprints, PAGE_BYTES):
-            if readable := (yield from self._without_lost(caller, files)):
+            if readable := (yield from self._prepared(caller, query, files)):
                 yield Fingerprints(b"".join([fingerprints[name] for name, _ in readable]))
                 yield from self._pages(caller, query, FilePage(readable, page.clock_us))
 
-    def _without_lost(
-        self, caller: Caller, files: list[tuple[Name, File]]
+    def _prepared(
+        self, caller: Caller, query: Dump, files: list[tuple[Name, File]]
     ) -> Generator[StreamItem | None, None, list[tuple[Name, File]]]:
-        """Yield the files whose content can't be read, and return the others.
+        """Return the files to send, the small ones with their content loaded. Yield the lost ones that are skipped.
 
-        All content is tried first, because a file that has begun can only be cut short by closing the connection.
+        A dump that skips them tries all content first, because a file that has begun can only be cut short by closing
+        the connection. Any other dump fails when it gets to such a file.
         """
-        lost = set()
+        ahead = ReadAhead(files, self._backend.load, caller.resume)
+        prepared = []
         for name, file in files:
-            if type(file.content) is bytes:
+            found: File | None = file
+            if name in ahead:
+                has_to_wait = not ahead.is_ready(name)
+                found = yield from ahead.loaded(name, file)
+                if has_to_wait and query.skips_lost:
+                    yield FilePage([], 0)  # Repairs may take longer than a client waits in silence.
+            elif query.skips_lost and type(file.content) is not bytes:
+                found = file if (yield from self._is_readable(caller, file)) else None
+            if found is None and query.skips_lost:
+                yield LostFile(name)
+            else:
+                prepared.append((name, found or file))
+        return prepared
+
+    def _is_readable(self, caller: Caller, file: File) -> Generator[FilePage | None, None, bool]:
+        for extent in extents_of(file.content):
+            if extent.blob.is_in_memory:
                 continue
-            for extent in extents_of(file.content):
-                if extent.blob.is_in_memory:
-                    continue
-                if (yield from self._load(caller, extent)) is None:
-                    lost.add(name)
-                    yield LostFile(name)
-                    break
-                yield FilePage([], 0)  # Reading a large file takes longer than a client waits in silence.
-        return [each for each in files if each[0] not in lost] if lost else files
+            if (yield from self._load(caller, extent)) is None:
+                return False
+            yield FilePage([], 0)  # Reading a large file takes longer than a client waits in silence.
+        return True
 
     def _load(self, caller: Caller, extent: Extent) -> Generator[None, None, list[bytes] | None]:
         """Return the bytes of an extent; None if they are lost."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
@@ -105,6 +106,23 @@ def test_a_power_cut_leaves_a_whole_file_or_none() -> None:
         if not (is_flushed or directory.ids()):
             directory.write(ID, BLOCKS)
         assert directory.read(ID, ID.block_numbers) == dict(enumerate(BLOCKS))
+
+
+def test_a_power_cut_leaves_only_whole_files_of_blobs_that_are_written_together() -> None:
+    ids = [ID._replace(number=number, size=5, checksum=crc32c(b"small")) for number in range(1, 4)]
+    for seed in range(60):
+        disk, directory = on_simulated_disk()
+        disk.crash_at_call = disk.call_count + 1 + seed % 20
+        flushed = []
+        with suppress(SimulatedCrash):
+            directory.write_together([(blob_id, [b"small"]) for blob_id in ids])
+            directory.flush()
+            flushed = ids
+        disk.power_cut(Random(seed))
+        found = directory.recover()
+        assert all(directory.read(blob_id, [0]) == {0: b"small"} for blob_id in {*found, *flushed})
+        assert not directory.exists() or len(disk.names(directory.path)) == len(found)
+    assert flushed
 
 
 def test_removing_the_directory_during_a_write_is_no_failure_of_the_disk(tmp_path: Path) -> None:

@@ -5,11 +5,23 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
-from fileserver.server.blobs.messages import AHEAD, BlobAhead, BlobList, BlobMessage, Kind, StagingKey, Step, decode
+from fileserver.server.blobs.messages import (
+    AHEAD,
+    BUNDLE,
+    BlobAhead,
+    BlobBundle,
+    BlobList,
+    BlobMessage,
+    Kind,
+    StagingKey,
+    Step,
+    decode,
+)
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 
 ID = BlobId(2**63, BLOCK_BYTES + 1, 2**32 - 1)
+SMALL = ID._replace(size=1)
 
 
 @pytest.mark.parametrize("kind", Kind)
@@ -29,12 +41,23 @@ def test_a_blob_without_an_id_arrives_as_it_was_sent() -> None:
     assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
 
 
+@pytest.mark.parametrize("contents", [(), (b"x", b""), (b"", b"")])
+def test_a_bundle_arrives_as_it_was_sent(contents: tuple[bytes, ...]) -> None:
+    message = BlobBundle((SMALL, SMALL._replace(number=1)), contents)
+    assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
+
+
 @pytest.mark.parametrize(
     ("message", "why"),
     [
         (ApplicationMessage(Step.OFFER, ()), "empty or invalid"),
         (ApplicationMessage(Step.OFFER, (b"short",)), "empty or invalid"),
         (BlobList(Step.OFFER, (ID._replace(size=BLOB_BYTES_MAX + 1),)).encode(), "empty or invalid"),
+        (ApplicationMessage(BUNDLE, ()), "empty or invalid"),
+        (BlobBundle((ID,)).encode(), "too large"),
+        (BlobBundle(129 * (SMALL,)).encode(), "129 blobs"),
+        (BlobBundle(9 * (ID._replace(size=BLOCK_BYTES),)).encode(), "too large"),
+        (BlobBundle((SMALL,), (b"x", b"y")).encode(), "2 contents"),
         (ApplicationMessage(AHEAD, ()), "head"),
         (ApplicationMessage(AHEAD, (b"short", b"x")), "head"),
         (BlobAhead(StagingKey(1, 1), ()).encode(), "no blocks"),
