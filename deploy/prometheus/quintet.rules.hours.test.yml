@@ -39,6 +39,23 @@ tests:
               summary: The standby at stopped:8080 is 15m 0s behind.
               description: Read the log of its copy, or retire it with `quintet-fs members remove stopped:8080`.
 
+  - name: one webhook's receiver is down, and a server has an old report of another
+    interval: 5m
+    input_series:
+      - {series: 'quintet_problem{job="main", instance="a", kind="webhook_behind"}', values: 0 0 1 1 1}
+      - {series: 'quintet_webhook_behind_seconds{job="main", instance="a", webhook="3fa2c1d80b7e"}', values: 0+300x4}
+      - {series: 'quintet_webhook_behind_seconds{job="main", instance="a", webhook="90c4e1aa52df"}', values: 3x4}
+      - {series: 'quintet_webhook_behind_seconds{job="main", instance="b", webhook="90c4e1aa52df"}', values: 0+300x4}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuintetWebhookBehind, exp_alerts: []}
+      - eval_time: 15m
+        alertname: QuintetWebhookBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: main, webhook: 3fa2c1d80b7e}
+            exp_annotations:
+              summary: The webhook 3fa2c1d80b7e is 15m 0s behind.
+              description: It has stopped, or its receiver is down or refuses a file. Read the log of `quintet-fs notify`.
+
   - name: backups stop in one cluster, and never begin in another
     interval: 5m
     input_series:

@@ -168,6 +168,17 @@ groups:
           summary: "The standby at {{ $labels.standby }} is {{ $value | humanizeDuration }} behind."
           description: "Read the log of its copy, or retire it with `quintet-fs members remove {{ $labels.standby }}`."
 
+      - alert: QuintetWebhookBehind
+        # As for standbys, the lowest lag counts. It has already lasted for five minutes.
+        expr: >-
+          min by (job, webhook) (quintet_webhook_behind_seconds) > 300
+          and on (job) quintet_problem{kind="webhook_behind"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The webhook {{ $labels.webhook }} is {{ $value | humanizeDuration }} behind."
+          description: It has stopped, or its receiver is down or refuses a file. Read the log of `quintet-fs notify`.
+
       - alert: QuintetVersionsGrowing
         # A bulk job raises the warning while it runs. Other alerts cover memory or a disk that fills within the hour.
         expr: max by (job, instance) (quintet_problem{kind="versions_growing"}) > 0
@@ -180,7 +191,7 @@ groups:
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
         expr: >-
-          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|memory_nearly_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|versions_growing|upgrade_unfinished"}) > 0
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|memory_nearly_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|webhook_behind|versions_growing|upgrade_unfinished"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -25,6 +25,7 @@ from fileserver.model.values import value
 
 if TYPE_CHECKING:  # Few programs need these, and loading them slows down every start.
     from fileserver.model.copies.copy_records import CopyRecord
+    from fileserver.model.copies.progress import ProgressRecord
     from fileserver.model.keeping.rule_set import RuleSet
     from fileserver.model.keeping.undo import Reversal, UndoScope
 
@@ -167,6 +168,13 @@ class CopyRecords:
 
 
 @value
+class FoundWebhook:
+    """What a cluster has recorded about a webhook."""
+
+    record: ProgressRecord
+
+
+@value
 class Quotas:
     """Quotas, with how much of them is used."""
 
@@ -213,6 +221,7 @@ Answer: TypeAlias = (
     | BucketSettings
     | Quotas
     | CopyRecords
+    | FoundWebhook
     | Status
     | Watching
     | WatchProgress

@@ -810,6 +810,38 @@ class RetireStandby:
     address: bytes
 
 
+@command(143, "set webhook", since=11, needs_memory=False, needs_disk=False)
+class SetWebhook:
+    """Create or move the record of a webhook for the prefix ``name`` (:mod:`fileserver.model.copies.progress`)."""
+
+    name: Name
+    key: bytes
+    epoch: int
+    version: int
+    only_if_missing: bool
+
+
+@command(144, "note webhook", since=11, needs_memory=False)
+class NoteWebhook:
+    """Note how far a webhook has delivered, unless its record has another epoch. Full disks refuse it too."""
+
+    name: Name
+    key: bytes
+    epoch: int
+    reporter: int
+    version: int
+    lag_us: int
+    """For how long the oldest undelivered event has been waiting."""
+
+
+@command(145, "retire webhook", since=11, needs_memory=False, needs_disk=False)
+class RetireWebhook:
+    """Forget the webhook for the prefix ``name`` that has this id."""
+
+    name: Name
+    id: bytes
+
+
 @command(150, "track changes", since=9, needs_memory=False, needs_disk=False)
 class TrackChanges:
     """Begin to record who changes the files with the prefix ``name`` (:mod:`fileserver.model.copies.copy_records`)."""
@@ -1120,6 +1152,9 @@ Command: TypeAlias = (
     | KeepReceipt
     | NoteStandby
     | RetireStandby
+    | SetWebhook
+    | NoteWebhook
+    | RetireWebhook
     | TrackChanges
     | AcceptChanges
     | Checkpoint

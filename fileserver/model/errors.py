@@ -98,6 +98,8 @@ class Reason(Enum):
     )
     BAD_STANDBY = "the address, the id, the prefix or the progress of this standby is invalid"
     TOO_MANY_STANDBYS = "the limit of {} standbys is reached: retire unused ones with bin/fs members remove"
+    BAD_WEBHOOK = "the key, the prefix or the position of this webhook is invalid"
+    TOO_MANY_WEBHOOKS = "the limit of {} webhooks is reached: remove unused ones with bin/fs notify --off"
     TOO_MANY_COPIES = (
         "too many different prefixes have been copied to this cluster: copy a folder that contains several of them, "
         "or delete the files of one that is no longer needed"

@@ -211,6 +211,14 @@ class ListCopyRecords:
 
 
 @value
+class FindWebhook:
+    """Ask for the `FoundWebhook` with a key. The client must be able to read the whole prefix."""
+
+    key: bytes
+    prefix: Name
+
+
+@value
 class ListQuotas:
     """Ask for the `Quotas` of the files that the client may read."""
 
@@ -413,6 +421,7 @@ SimpleQuery: TypeAlias = (
     | Share
     | ListQuotas
     | ListCopyRecords
+    | FindWebhook
     | GetRights
     | CheckSecret
     | GetStatus

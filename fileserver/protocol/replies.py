@@ -217,6 +217,8 @@ def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C
             return _sized(b"BUCKET", [answer.encoded])
         case answers.CopyRecords(records):
             return _sized(b"COPIES", [to_json(record) + b"\n" for record in records])
+        case answers.FoundWebhook(record):
+            return _sized(b"WEBHOOK", [to_json(record)])
         case answers.Quotas(quotas):
             items = [(it.bytes_max, it.files_max, it.shown_bytes, it.used_files, it.prefix) for it in quotas]
             return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % item for item in items])

@@ -473,6 +473,12 @@ def _locks(_size: bytes, content: bytes) -> answers.Locks:
     return answers.Locks([Claim(lease, parse_spans(spans), is_wanted == b"1") for lease, is_wanted, spans in matches])
 
 
+def _webhook(_size: bytes, content: bytes) -> answers.FoundWebhook:
+    from fileserver.model.copies.progress import ProgressRecord  # noqa: PLC0415 - it takes time, and few need it
+
+    return answers.FoundWebhook(from_json(ProgressRecord, content))
+
+
 def _copy_records(_size: bytes, content: bytes) -> answers.CopyRecords:
     from fileserver.model.copies.copy_records import CopyRecord  # noqa: PLC0415 - it takes time, and only copy needs it
 
@@ -564,6 +570,7 @@ _FORMS: Final = {
     b"LINK": _Form(b"LINK <size>", lambda _size, url: answers.Link(url.decode())),
     b"BUCKET": _Form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
     b"LOCKS": _Form(b"LOCKS <size>", _locks),
+    b"WEBHOOK": _Form(b"WEBHOOK <size>", _webhook),
     b"COPIES": _Form(b"COPIES <size>", _copy_records),
     b"QUOTAS": _Form(b"QUOTAS <size>", _quotas),
     b"UPLOADS": _Form(b"UPLOADS <size>", _uploads),

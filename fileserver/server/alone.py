@@ -23,6 +23,7 @@ from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.commands import Proposal
 from fileserver.model.content.blobs import BlobId, BlobIds, Extent
+from fileserver.model.copies.progress import standby_statuses, webhook_statuses
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.health.problems import with_problems
@@ -262,7 +263,8 @@ class AloneBackend:
             last_restore=format_date(store.last_restore_us),
             users_awaiting_keys=store.users.first_awaiting_keys(),
             last_backup=format_date(store.last_backup_us),
-            standbys=[each.status(self.clock_us(), self._date.read_us()) for each in store.standbys],
+            standbys=standby_statuses(store.progress_records, self.clock_us(), self._date.read_us()),
+            webhooks=webhook_statuses(store.progress_records, self.clock_us(), self._date.read_us()),
             servers=[MemberStatus.parse(server | {"match_index": self._changes, "alive": True})],
         )
         return with_problems(status, as_typed).json

@@ -11,7 +11,7 @@ import attrs
 from fileserver.model.access.admissions import Admissions
 from fileserver.model.access.domain import Domain
 from fileserver.model.commands import Command, Proposal
-from fileserver.model.copies.standbys import StandbyRecord
+from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import abbreviated
@@ -101,7 +101,7 @@ class State:
     """The date at which a restore filled the store; 0 if none did, or that was before cluster version 9."""
     refused_names: dict[int, Name] = attrs.field(factory=dict, init=False, repr=False)
     """The names of the protected versions in recent refusals, which only have abbreviations. Not part of snapshots."""
-    standbys: tuple[StandbyRecord, ...] = attrs.field(default=(), init=False, repr=False)
+    progress_records: tuple[ProgressRecord, ...] = attrs.field(default=(), init=False, repr=False)
     copies: CopyTable = attrs.field(factory=CopyTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""

@@ -443,7 +443,7 @@ class Store(State):
         if self.last_backup_us:
             text += f" {self.last_backup_us}"
         text += "".join(f" {domain.name} {domain.fingerprint}" for domain in self.domains)
-        text += "".join(f" {fingerprint_of(standby):x}" for standby in self.standbys)
+        text += "".join(f" {fingerprint_of(record):x}" for record in self.progress_records)
         if self.copies.by_prefix:
             text += f" {len(self.copies.by_prefix)} {self.copies.last_tick} {self.copies.names_bytes}"
         if self.buckets.by_prefix:

@@ -1,1 +1,1 @@
-"""What a cluster records about the copies that it receives, and about the standbys that follow it."""
+"""What a cluster records about the copies that it receives, and the standbys and webhooks that follow it."""

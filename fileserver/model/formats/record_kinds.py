@@ -15,7 +15,7 @@ from fileserver.model.access.domain import Domain
 from fileserver.model.access.revocations import RevokedSecrets
 from fileserver.model.access.users import User
 from fileserver.model.copies.copy_records import CopyRecord
-from fileserver.model.copies.standbys import StandbyRecord
+from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -72,7 +72,7 @@ KINDS: Final[dict[str, type]] = {
     "bucket": ConfiguredBucket,
     "rule-gaps": RuleGaps,
     "file-gaps": FileGaps,
-    "standby": StandbyRecord,
+    "standby": ProgressRecord,
     "copy": CopyRecord,
     "domain": Domain,
 }

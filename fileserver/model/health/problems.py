@@ -17,7 +17,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.health.memory import ADD_MEMORY, PURGE_VERSIONS, describe_use, is_low, memory_advice
 from fileserver.model.health.protection import describe_plain_ports
 from fileserver.model.health.skew import describe_skew
-from fileserver.model.health.status import DomainStatus, ServerStatus
+from fileserver.model.health.status import DomainStatus, ServerStatus, WebhookStatus
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 CRITICAL: Final = "critical"
@@ -51,6 +51,7 @@ SEVERITIES: Final = {
     "backup_old": WARNING,
     "keys_missing": WARNING,
     "standby_behind": WARNING,
+    "webhook_behind": WARNING,
     "upgrade_unfinished": WARNING,
 }
 """All kinds of problems. Alerts and programs depend on these names."""
@@ -58,7 +59,8 @@ BEHIND_ENTRIES_MAX: Final = 1000
 """A busy follower is always a few entries behind."""
 HUNG_DISK_SECONDS: Final = 3
 """A flush that has been pending for this long counts as hung."""
-STANDBY_LAG_SECONDS_MAX: Final = 300
+LAG_SECONDS_MAX: Final = 300
+"""For standbys and webhooks."""
 REWRITING_ADVICE: Final = (
     "Keep the server running: it rewrites them from memory, which takes a leader and free disk space. Test its disk."
 )
@@ -191,6 +193,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
         _backup,
         _restore,
         _standbys,
+        _webhooks,
         _upgrade,
     )
     return [
@@ -564,8 +567,8 @@ def _restore(status: ServerStatus, _server: str) -> _Found:
 
 def _standbys(status: ServerStatus, _server: str) -> _Found:
     """Name no prefix, since everybody can read the problems, and no exact lag, so that all servers agree."""
-    late = {each.address: each for each in status.standbys if each.lag_seconds > STANDBY_LAG_SECONDS_MAX}
-    limit = roughly(STANDBY_LAG_SECONDS_MAX)
+    late = {each.address: each for each in status.standbys if each.lag_seconds > LAG_SECONDS_MAX}
+    limit = roughly(LAG_SECONDS_MAX)
     for address, standby in late.items():
         message = f"the standby at {address} is more than {limit} behind"
         if standby.behind_seconds is None:
@@ -578,3 +581,20 @@ def _standbys(status: ServerStatus, _server: str) -> _Found:
         if status.read_only:
             advice = "Its progress can't be recorded while the disks are full, so see the log of `copy --follow`."
         yield "standby_behind", message, advice
+
+
+def late_webhooks(status: ServerStatus) -> list[WebhookStatus]:
+    """Return the webhooks that have stopped or lagged for too long."""
+    return [each for each in status.webhooks if each.behind_seconds > LAG_SECONDS_MAX]
+
+
+def _webhooks(status: ServerStatus, _server: str) -> _Found:
+    """Name neither the prefix nor the exact lag, as for standbys."""
+    for webhook in late_webhooks(status):
+        advice = (
+            "Check that `notify` is running, and read its log. If you have stopped it for good, or changed its URL or "
+            f"filters, run `bin/fs notify PREFIX --off --to {webhook.id}`."
+        )
+        if status.read_only:
+            advice = "Its position can't be recorded while the disks are full, so see the log of `notify`."
+        yield "webhook_behind", f"the webhook {webhook.id} is more than {roughly(LAG_SECONDS_MAX)} behind", advice

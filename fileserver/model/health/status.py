@@ -157,6 +157,16 @@ class StandbyStatus(_JsonObject):
         return self.behind_seconds or self.filling_seconds
 
 
+class WebhookStatus(_JsonObject):
+    """How far a webhook has delivered."""
+
+    id: str = ""
+    prefix: str = ""
+    user: str = ""
+    version: int = 0
+    behind_seconds: float = 0
+
+
 class RuleGrowth(_JsonObject):
     """How much more a retention rule will take within 30 days, if its kept versions keep growing as they do."""
 
@@ -227,6 +237,7 @@ class ServerStatus(_JsonObject):
     """The first users whose S3 keys a restore couldn't bring back."""
     backup_age_max_seconds: float = 0
     standbys: Sequence[StandbyStatus] = _nested(StandbyStatus, "standbys", [])
+    webhooks: Sequence[WebhookStatus] = _nested(WebhookStatus, "webhooks", [])
     save_us: int = 0
     disk_wait_seconds: float = 0
     reads: Mapping[str, float] | None = None
@@ -274,7 +285,7 @@ _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
     "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged"
-    "|last_restore|hosts|expires|issuer_expires|fingerprint",
+    "|last_restore|hosts|expires|issuer_expires|fingerprint|id",
 )
 
 

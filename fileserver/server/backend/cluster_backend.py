@@ -16,6 +16,7 @@ from fileserver.host.process.programs import as_typed
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.commands import Proposal
 from fileserver.model.content.blobs import BlobId, BlobIds, Extent
+from fileserver.model.copies.progress import standby_statuses, webhook_statuses
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
 from fileserver.model.health.problems import with_problems
 from fileserver.model.health.protection import DeclaredProtection
@@ -374,7 +375,8 @@ class ClusterBackend:
             duplicates=self._duplicates(),
             rivals=self._rivals(),
             differing=self.digest_exchange.status(),
-            standbys=[each.status(round(most.clock * 1e6), self.date.read_us()) for each in self.store.standbys],
+            standbys=standby_statuses(self.store.progress_records, round(most.clock * 1e6), self.date.read_us()),
+            webhooks=webhook_statuses(self.store.progress_records, round(most.clock * 1e6), self.date.read_us()),
             **self.date.status().json,
         )
         return with_problems(status, as_typed).json

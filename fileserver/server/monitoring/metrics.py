@@ -121,6 +121,7 @@ class Metrics(Collector):
         yield from server_metrics(status)
         yield problem_metric(status)
         yield standby_metric(status)
+        yield webhook_metric(status)
         yield from self._raft_metrics()
         yield from self._peer_metrics()
         yield from self._client_metrics()
@@ -243,12 +244,20 @@ def problem_metric(status: ServerStatus) -> Metric:
 def standby_metric(status: ServerStatus) -> Metric:
     """Return the lag of each standby. Prefixes are private, so the slowest one stands for its address."""
     meaning = "The replication lag of a standby. It keeps growing while its copy is stopped."
-    metric = GaugeMetricFamily("quintet_standby_behind_seconds", meaning, labels=["standby"])
-    lags: dict[str, float] = {}
-    for standby in status.standbys:
-        lags[standby.address] = max(standby.lag_seconds, lags.get(standby.address, 0))
-    for address, seconds in lags.items():
-        metric.add_metric([address], seconds)
+    return _lag_metric("standby", meaning, [(each.address, each.lag_seconds) for each in status.standbys])
+
+
+def webhook_metric(status: ServerStatus) -> Metric:
+    """Return the lag of each webhook, by its id."""
+    meaning = "How long a webhook's oldest undelivered event has waited. It keeps growing while the webhook is stopped."
+    return _lag_metric("webhook", meaning, [(each.id, each.behind_seconds) for each in status.webhooks])
+
+
+def _lag_metric(label: str, meaning: str, lags: list[tuple[str, float]]) -> Metric:
+    metric = GaugeMetricFamily(f"quintet_{label}_behind_seconds", meaning, labels=[label])
+    largest = dict(sorted(lags))
+    for name, seconds in largest.items():
+        metric.add_metric([name], seconds)
     return metric
 
 

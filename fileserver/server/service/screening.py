@@ -40,6 +40,7 @@ _FOR_READERS: Final = frozenset(
         *(commands.Check, commands.CheckPrefix, commands.CheckIdentity, commands.CheckTags),
         *(commands.CheckLease, commands.CheckUnlocked, commands.SetLease, commands.ResumeLease, commands.SetLocks),
         *(commands.NoteBackup, commands.NoteStandby, commands.KeepReceipt),
+        *(commands.SetWebhook, commands.NoteWebhook, commands.RetireWebhook),
     }
 )
 """The commands that change no file, and can succeed without a permission to write."""

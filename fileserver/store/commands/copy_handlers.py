@@ -17,7 +17,7 @@ from fileserver.model.copies.copy_records import (
     CopyRecord,
     innermost,
 )
-from fileserver.model.copies.standbys import is_label
+from fileserver.model.copies.progress import is_label
 from fileserver.model.errors import DENIED, NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import Name
 from fileserver.model.names import is_too_long

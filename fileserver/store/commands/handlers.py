@@ -15,9 +15,9 @@ from fileserver.store.commands import (
     file_handlers,
     kept_handlers,
     memcached_handlers,
+    progress_handlers,
     protection_handlers,
     reverts,
-    standby_handlers,
     upload_handlers,
 )
 from fileserver.store.commands.changes import Changes, Role
@@ -151,9 +151,15 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.NoteBackup():
             admin_handlers.note_backup(changes)
         case commands.NoteStandby():
-            standby_handlers.note_standby(command, changes)
+            progress_handlers.note_standby(command, changes)
         case commands.RetireStandby():
-            standby_handlers.retire_standby(command, changes)
+            progress_handlers.retire_standby(command, changes)
+        case commands.SetWebhook():
+            progress_handlers.set_webhook(command, changes)
+        case commands.NoteWebhook():
+            progress_handlers.note_webhook(command, changes)
+        case commands.RetireWebhook():
+            progress_handlers.retire_webhook(command, changes)
         case commands.TrackChanges():
             copy_handlers.track_changes(command, changes)
         case commands.AcceptChanges():

@@ -28,7 +28,7 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
     """Return a checkpoint of the present state, given its `rule_lines_of`."""
     table = state.table
     settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
-    settings += "".join(f" {fingerprint_of(standby):x}" for standby in state.standbys)
+    settings += "".join(f" {fingerprint_of(record):x}" for record in state.progress_records)
     settings += "".join(f" {fingerprint_of(record):x}" for record in state.copies.overlapping())
     settings += "".join(f" {fingerprint_of(domain):x}" for domain in state.domains)
     users_digest = state.users.digest + state.users.revoked.digest

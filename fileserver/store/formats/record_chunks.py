@@ -25,7 +25,7 @@ from fileserver.model.access.domain import Domain
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.copies.copy_records import CopyRecord
-from fileserver.model.copies.standbys import StandbyRecord
+from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import File, Name, PackedOrigin
 from fileserver.model.formats.record_kinds import parse_record, record_lines, records_of
 from fileserver.model.keeping.rule_set import RuleSet
@@ -70,8 +70,8 @@ def admissions_chunk(admissions: Admissions) -> bytes:
     return chunk
 
 
-def standby_chunks(records: Sequence[StandbyRecord | CopyRecord]) -> Iterator[bytes]:
-    """Encode the records of copies from and to this cluster."""
+def standby_chunks(records: Sequence[ProgressRecord | CopyRecord]) -> Iterator[bytes]:
+    """Encode the records of copies from and to this cluster, and of its webhooks."""
     return _record_chunks(records)
 
 

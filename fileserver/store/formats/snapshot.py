@@ -30,7 +30,7 @@ from fileserver.model.access.users import User
 from fileserver.model.content.blobs import Blob, BlobId
 from fileserver.model.content.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.copies.copy_records import CopyRecord
-from fileserver.model.copies.standbys import StandbyRecord
+from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import Attributes, File, as_file, with_flags
 from fileserver.model.formats.record_kinds import rule_set_among
 from fileserver.model.formats.released.origins import unfold_origin
@@ -111,7 +111,7 @@ class StoreSnapshot:
         self._domains = state.domains
         self._last_backup_us = state.last_backup_us
         self._last_restore_us = state.last_restore_us
-        self._standbys = state.standbys
+        self._progress_records = state.progress_records
         self._copies = state.copies.overlapping()
         self._lock_chunks = lock_chunks(state.locks)
         self._quotas = [*state.table.quotas.by_prefix.values()]  # Only what they use changes in place.
@@ -181,7 +181,7 @@ class StoreSnapshot:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us, self._last_restore_us))
         elif self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
-        yield from record_chunks.standby_chunks([*self._standbys, *self._copies])
+        yield from record_chunks.standby_chunks([*self._progress_records, *self._copies])
         yield from record_chunks.domain_chunks(self._domains)
         yield from self._lock_chunks
         current_versions = yield from self._table_chunks()
@@ -394,8 +394,8 @@ class StoreRestore:
                     state.admissions = record
                 case Domain():
                     state.domains += (record,)
-                case StandbyRecord():
-                    state.standbys += (record,)
+                case ProgressRecord():
+                    state.progress_records += (record,)
                 case CopyRecord():
                     state.copies.put(record)
         state.load_rules(rule_set_among(records))

@@ -27,6 +27,8 @@ ROOT = Path(__file__).parents[3]
 PUBLIC_MODULES = ("fileserver.client", "fileserver.testing", "raftnode.messenger")
 HANDED_OUT = ("Lock", "Watch", "Transaction", "Mirror", "Election", "Announcement")
 """Programs get these from a client, so their constructors aren't public."""
+FORMER_NAMES = {"ProgressRecord": "StandbyRecord"}
+"""The name of a class isn't stored, so it may change."""
 
 
 def commands():
@@ -53,8 +55,9 @@ def stored_fields():
     kinds = [*KINDS.values(), Origin, Row, OldSecret, LifecycleRule, BucketSettings, Gap, Instant]
     while kinds:
         kind = kinds.pop()
+        name = FORMER_NAMES.get(kind.__name__, kind.__name__)
         for field in Schema(kind, without=("content", "origin")).fields.values():
-            yield f"stored field {kind.__name__}.{field.stored_name} since {field.since}"
+            yield f"stored field {name}.{field.stored_name} since {field.since}"
             kinds += filter(is_record, (field.kind, *get_args(field.kind)))
 
 

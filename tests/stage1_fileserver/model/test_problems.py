@@ -100,6 +100,7 @@ CASES = [
     ({"tls_only_buckets": ["b"], "servers": [{"id": 3, "plain_ports": ["s3"]}]}, "tls_policy_broken", "the port s3"),
     ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
     ({"standbys": [{"address": "b:1", "behind_seconds": 301}]}, "standby_behind", "at b:1 is more than 5 minutes"),
+    ({"webhooks": [{"id": "3fa2", "behind_seconds": 301}]}, "webhook_behind", "3fa2 is more than 5 minutes"),
     ({"standbys": [{"address": "b:1", "filling_seconds": 301}]}, "standby_behind", "at b:1 is still incomplete"),
     (backup(None) | {"last_restore": "2030-01-02T11:59:00.000000Z"}, "backup_old", "no backup since the restore"),
     ({"users_awaiting_keys": ["shop"]}, "keys_missing", "no S3 key since the restore"),
@@ -276,8 +277,10 @@ def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
 
 def test_full_disks_explain_a_silent_standby() -> None:
     facts = {"read_only": True, "standbys": [{"address": "b:1", "behind_seconds": 301}]}
+    facts["webhooks"] = [{"id": "3fa2", "behind_seconds": 301}]
     advice = {each.kind: each.advice for each in problems_of(ServerStatus.parse(HEALTHY | facts))}
     assert "disks are full" in advice["standby_behind"]
+    assert "disks are full" in advice["webhook_behind"]
 
 
 def test_a_recent_restore_stands_in_for_a_backup():

@@ -382,6 +382,9 @@ def test_an_endless_telnet_option_is_not_held() -> None:
     [
         b"note-standby a id 0 0 0",
         b"retire-standby a",
+        b"set-webhook a 1 0 0",
+        b"note-webhook a 1 1 0 0",
+        b"retire-webhook a",
         b"track-changes",
         b"accept-changes id 0",
         b"copy-step id 1 0 0 0 - 0 0",

@@ -19,6 +19,7 @@ from fileserver.model.commands import Aborted, Delete, Proposal
 from fileserver.model.content.blobs import BlobId, Location
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.copies.copy_records import CopyRecord, ForeignChange
+from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.errors import Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import (
@@ -127,6 +128,7 @@ def rows(items: Sequence[Item]) -> list[Any]:
 
 @given(st.lists(ANSWERS, max_size=4), CUTS)
 @example([answers.CopyRecords([CopyRecord(b"d/", changes=(ForeignChange(b"d/a", 5),))])], [])
+@example([answers.FoundWebhook(ProgressRecord(b"d/", b"", b"0f", version=3, epoch=5))], [])
 @example([answers.Users([User(b"anna", 0, HIDDEN_TOKEN, ((b"backup", b""),))], {b"anna": b"0f"})], [])
 @example([answers.Key(3, b"new", (answers.Key(1, b"a,b:c"), answers.Key(2, b"old")))], [])
 @example([answers.Metadata(File(7, 0, 3, b""), 0)], [])

@@ -1,4 +1,4 @@
-"""What the source records about its standbys."""
+"""What a cluster records about its standbys and webhooks."""
 
 from io import BytesIO
 from random import Random
@@ -6,9 +6,19 @@ from random import Random
 import pytest
 
 from fileserver.model.access.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
-from fileserver.model.commands import NoteStandby, Proposal, RemoveUser, RetireStandby, SetUser
-from fileserver.model.copies.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX
-from fileserver.model.errors import DENIED, NOT_FOUND, Reason
+from fileserver.model.commands import (
+    NoteStandby,
+    NoteWebhook,
+    Proposal,
+    RemoveUser,
+    RetireStandby,
+    RetireWebhook,
+    SetUser,
+    SetWebhook,
+    Write,
+)
+from fileserver.model.copies.progress import RECORDS_MAX, RECORDS_PER_USER_MAX, standby_statuses, webhook_statuses
+from fileserver.model.errors import DENIED, NOT_FOUND, Reason, WrongVersion
 from fileserver.store.formats.batches import encode_batch
 from tests.support.store.commands import new_store, restored
 
@@ -30,7 +40,7 @@ def note(second=0, *, prefix=b"", address=b"host:1", cluster_id=b"a", version=0)
 
 def lags(store, second, outage_seconds=0):
     date_us = START_US + (second + outage_seconds) * SECOND_US
-    statuses = [each.status(second * SECOND_US, date_us) for each in store.standbys]
+    statuses = standby_statuses(store.progress_records, second * SECOND_US, date_us)
     return [(each.address, each.behind_seconds) for each in statuses]
 
 
@@ -99,11 +109,11 @@ def test_the_readers_of_a_folder_report_only_on_that_and_leave_space():
     assert run(store, note(), author=anna) == DENIED
     counts = []
     for reader in readers:
-        results = [run(store, note(prefix=b"a/%d" % number), author=reader) for number in range(STANDBYS_MAX)]
+        results = [run(store, note(prefix=b"a/%d" % number), author=reader) for number in range(RECORDS_MAX)]
         assert results[-1].reason is Reason.TOO_MANY_STANDBYS
         counts.append(results.count(0))
-    assert max(counts) == STANDBYS_PER_USER_MAX
-    assert sum(counts) == STANDBYS_MAX // 2
+    assert max(counts) == RECORDS_PER_USER_MAX
+    assert sum(counts) == RECORDS_MAX // 2
     assert run(store, note(90, prefix=b"a/0"), author=anna) == 0
     assert run(store, RetireStandby(b"a/", b"host:1"), author=anna) == DENIED
     assert run(store, note()) == 0
@@ -122,7 +132,7 @@ def test_the_admin_of_a_folder_retires_only_its_standbys():
     run(store, note(prefix=b"a/"))
     assert run(store, RetireStandby(b"", b"host:1"), author=admin) == 0
     assert run(store, RetireStandby(b"", b"host:1"), author=admin) == DENIED
-    assert [each.prefix for each in store.standbys] == [b""]
+    assert [each.prefix for each in store.progress_records] == [b""]
 
 
 def test_strangers_cannot_report_on_public_files():
@@ -136,13 +146,109 @@ def test_only_an_admin_can_hide_another_users_stopped_copy():
     run(store, SetUser(b"anyone", b"write ", exists=False))
     others.append(Author(job.name))  # This client merely calls itself so.
     run(store, note(10), author=job)
-    (stopped,) = store.standbys
+    (stopped,) = store.progress_records
     choose = Random(0).choice
     for _ in range(300):
         prefix = choose([b"", b"a/"])
         address = choose([b"host:1", b"host:2"])
         report = note(choose([0, 100]), prefix=prefix, address=address, cluster_id=choose([b"a", b"b"]))
         run(store, choose([report, RetireStandby(prefix, address)]), author=choose(others))
-        assert stopped in store.standbys
+        assert stopped in store.progress_records
     run(store, note(100))
-    assert stopped not in store.standbys
+    assert stopped not in store.progress_records
+
+
+# Webhooks
+
+KEY = b"0123456789abcdef" * 2
+OFF = RetireWebhook(b"a/", KEY[:12])
+
+
+def set_to(version, epoch=1, *, key=KEY, only_if_missing=False):
+    return SetWebhook(b"a/", key, epoch, version, only_if_missing)
+
+
+def reached(version, lag_seconds=0, epoch=1):
+    return NoteWebhook(b"a/", KEY, epoch, 7, version, lag_seconds * SECOND_US)
+
+
+def webhooks(store, second=100):
+    statuses = webhook_statuses(store.progress_records, second * SECOND_US, START_US + second * SECOND_US)
+    return [(each.version, each.behind_seconds, each.user) for each in statuses]
+
+
+def store_with_files():
+    store = new_store()
+    for _ in range(9):
+        run(store, Write(b"a/x", b""))
+    return store
+
+
+def add_user(store, name, permission):
+    assert run(store, SetUser(name, permission + b"\ntoken a b", exists=False)) == 0
+    return Author(name, store.users.by_name[name].credential)
+
+
+def store_with_users():
+    store = store_with_files()
+    add_user(store, b"root", b"admin ")
+    run(store, RemoveUser(b"anyone"))
+    return store, add_user(store, b"anna", b"read a/"), add_user(store, b"ben", b"write a/")
+
+
+def test_a_webhooks_lag_grows_while_it_is_stuck_or_keeps_restarting():
+    store = store_with_files()
+    run(store, set_to(2))
+    run(store, reached(4, lag_seconds=20), second=150)
+    assert webhooks(store, 150)[0][:2] == (4, 20)
+    run(store, reached(4), second=500)
+    assert webhooks(restored(store.snapshot()), 500)[0][:2] == (4, 370)
+    for second in (600, 700):
+        run(store, reached(9), second=second)
+        assert webhooks(store, second)[0][:2] == (9, 0)
+
+
+def test_a_late_report_undoes_neither_a_new_position_nor_a_removal():
+    store = store_with_files()
+    run(store, set_to(5))
+    run(store, set_to(0, epoch=2))
+    assert run(store, reached(9)) == WrongVersion(0)
+    assert run(store, set_to(9, epoch=3, only_if_missing=True)) == 0
+    assert [(each.version, each.epoch) for each in store.progress_records] == [(0, 2)]
+    assert run(store, OFF) == 0
+    assert run(store, reached(9, epoch=2)) == run(store, OFF) == NOT_FOUND
+
+
+def test_only_its_user_and_the_prefixs_admins_change_a_webhook():
+    store, anna, ben = store_with_users()
+    outsider = add_user(store, b"cara", b"admin a/part/")
+    boss = add_user(store, b"boss", b"admin a/")
+    assert run(store, set_to(1), author=outsider) == DENIED
+    assert run(store, set_to(1), author=anna) == 0
+    for author in (ben, outsider, ANONYMOUS):
+        assert [run(store, each, author=author) for each in (set_to(9), reached(9), OFF)] == [DENIED] * 3
+    assert [run(store, each, author=boss) for each in (set_to(2), reached(3))] == [0, 0]
+    assert webhooks(store) == [(3, 0, "anna")]
+    assert run(store, OFF, author=anna) == 0
+
+
+def test_a_position_from_an_admin_goes_to_the_user_who_runs_the_webhook():
+    store, anna, ben = store_with_users()
+    run(store, set_to(0))
+    assert run(store, set_to(9), author=ben) == run(store, OFF, author=ben) == DENIED
+    assert run(store, reached(1), author=anna) == 0
+    assert run(store, reached(9), author=ben) == DENIED
+
+
+@pytest.mark.parametrize("command", [set_to(10), set_to(1, epoch=-1), set_to(1, key=b"\xff" * 32), reached(1, -1)])
+def test_an_invalid_webhook_is_refused(command):
+    assert run(store_with_files(), command).reason is Reason.BAD_WEBHOOK
+
+
+def test_webhooks_are_limited_and_leave_standbys_alone():
+    store, anna, _ = store_with_users()
+    results = [run(store, set_to(0, key=b"%032x" % number), author=anna) for number in range(RECORDS_PER_USER_MAX + 1)]
+    assert results[-1].reason is Reason.TOO_MANY_WEBHOOKS
+    assert run(store, note(prefix=b"a/", cluster_id=b"%032x" % 0), author=anna) == 0
+    assert run(store, RetireStandby(b"", b"")) == NOT_FOUND
+    assert (len(webhooks(store)), len(lags(store, 100))) == (RECORDS_PER_USER_MAX, 1)

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from fileserver.client import AsyncClient
-from fileserver.model.commands import NoteStandby, RetireStandby
+from fileserver.model.commands import NoteStandby, RetireStandby, RetireWebhook, SetWebhook
 from fileserver.model.health.problems import SEVERITIES
 from tests.support.clusters import ROOT, ProcessCluster, eventually
 from tests.support.effort import slow
@@ -67,7 +67,9 @@ async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, f
 async def test_dashboard_and_alerts_use_metrics_that_exist(five: ProcessCluster) -> None:
     async with AsyncClient([f"127.0.0.1:{five.port(1)}"]) as client:
         await client.session.call_idempotent([NoteStandby(b"", b"standby:8080", b"id", 0, 0, 0)])
+        await client.session.call_idempotent([SetWebhook(b"b/", b"a" * 32, 1, 0, only_if_missing=False)])
         exported = await scrape_leader(five)
+        await client.session.call_idempotent([RetireWebhook(b"b/", b"a" * 12)])
         await client.session.call_idempotent([RetireStandby(b"", b"standby:8080")])
     for text in (RULES.read_text(), *(query.expression for query in queries())):
         for name, matchers in re.findall(r"\b((?:quintet|process)_\w+)(?:\{(.*?)\})?", text):

@@ -24,13 +24,13 @@ from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.registry import USUAL_SERVERS
-from fileserver.model.health.problems import named
+from fileserver.model.health.problems import late_webhooks, named
 from fileserver.model.health.status import HIDDEN, RuleGrowth, ServerStatus
 
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
 CATCH_UP_SECONDS: Final = 3.0
-_WITH_HIDDEN_NAMES: Final = frozenset({"tls_policy_broken", "versions_growing", "keys_missing"})
+_WITH_HIDDEN_NAMES: Final = frozenset({"tls_policy_broken", "versions_growing", "keys_missing", "webhook_behind"})
 _SIGNIFICANT_SHARE: Final = 1 / 10
 
 
@@ -88,6 +88,9 @@ def _with_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
         warnings.append(f"the TLS-only policies of these buckets are no longer true: {', '.join(buckets)}")
     if "versions_growing" in verdict.problem_kinds:
         warnings += _describe_growth(status.growing_rules)
+    for webhook in late_webhooks(status):
+        if webhook.prefix != HIDDEN:
+            warnings.append(f"the webhook {webhook.id} posts the changes under {webhook.prefix}")
     users = status.users_awaiting_keys
     if users and HIDDEN not in users:
         warnings.append(f"these users need an S3 key: {', '.join(users)}")

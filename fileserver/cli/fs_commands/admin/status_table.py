@@ -14,7 +14,7 @@ from fileserver.cli.units import short_size
 from fileserver.client.operating.survey import Row
 from fileserver.host.process.programs import advice_as_typed
 from fileserver.model.health.problems import CRITICAL, problems_of, roughly
-from fileserver.model.health.status import COLUMNS, ServerStatus
+from fileserver.model.health.status import COLUMNS, HIDDEN, ServerStatus
 
 _KEPT_LONGEST = ("release", "free_disk", "free_memory", "applied", "files", "bytes", "version", "term", "leader")
 """The order in which columns stay on a narrow terminal. Those that aren't listed are left out first."""
@@ -66,7 +66,7 @@ def table(rows: Sequence[Row], width: float) -> list[Text]:
 
 
 def _summary(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield the kept versions, the last backup and the standbys, according to the server that has applied the most."""
+    """Yield the kept versions, the last backup, standbys and webhooks, as the most recent status has them."""
     statuses = [row.status for row in rows if not isinstance(row.status, str)]
     newest = max(statuses, key=lambda status: status.applied_index, default=ServerStatus())
     space = newest.space
@@ -81,6 +81,9 @@ def _summary(rows: Sequence[Row]) -> Iterator[str]:
         if standby.behind_seconds is not None:
             state = f"{roughly(standby.behind_seconds)} behind, at version {standby.version}"
         yield visible(f"standby {standby.address}: {state}")
+    for webhook in newest.webhooks:
+        subject = webhook.id if webhook.prefix == HIDDEN else f"{webhook.id} for {webhook.prefix}"
+        yield visible(f"webhook {subject}: {roughly(webhook.behind_seconds)} behind, at version {webhook.version}")
 
 
 def _cells(row: Row) -> dict[str, str]:

@@ -16,6 +16,7 @@ from fileserver.model import answers, queries
 from fileserver.model.access.users import ANONYMOUS, ANYONE, GET, LEVELS, Author, Rights, User, is_within, matches_hash
 from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop, Top
 from fileserver.model.answers import DONE, Answer, Contents, Excerpt, Files
+from fileserver.model.copies.progress import find_webhook
 from fileserver.model.errors import (
     IMPORTING,
     LEASE_LOST,
@@ -130,6 +131,8 @@ class Reader:
                 return self._get_rights(caller)
             case queries.ListCopyRecords():
                 return self._list_copy_records(caller, query)
+            case queries.FindWebhook():
+                return self._find_webhook(caller, query)
             case queries.ListQuotas():
                 return self._list_quotas(caller)
             case queries.GetStatus():
@@ -447,6 +450,14 @@ class Reader:
                 changes = record.changes if query.with_changes else ()
                 records.append(record._replace(changes=changes, user=b"").limited_to(query.prefix))
         return answers.CopyRecords(records)
+
+    def _find_webhook(self, caller: Caller, query: queries.FindWebhook) -> answers.FoundWebhook | Error:
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        if not is_within(query.prefix, self._access.rights(caller).read):
+            return self._access.deny(caller, "webhook", query.prefix)
+        record = find_webhook(self._store.progress_records, query.prefix, query.key)
+        return NOT_FOUND if record is None else answers.FoundWebhook(record)
 
     def _list_quotas(self, caller: Caller) -> answers.Quotas | Error:
         if self._store.unfinished_import is not None:
