@@ -119,6 +119,8 @@ class Load:
     """Whether applications write to a standby while its copy is stopped or paused."""
     standbys: int = 0
     """Programs that keep a spare server equal to the cluster, as ``copy --follow --delete`` does."""
+    webhooks: int = 0
+    """Programs that change the records of webhooks. They run only without users."""
     shared: float = 0.0
     """The fraction of requests for the lock and the mounted files. With 0, each feature has names of its own."""
     corner_cases: bool = False

@@ -265,3 +265,15 @@ def test_keepers_succeed_with_every_kind_of_change() -> None:
     simulation.drop()
     kinds = {"keep", "purge", "revert", "revert-all", "copy-version", "mark-deleted", "delete-version"}
     assert kinds <= set(+simulation.environment.events)
+
+
+@pytest.mark.parametrize("seed", first(2, range(10)))
+def test_the_records_of_webhooks_follow_the_model_under_faults(seed: int) -> None:
+    values = "webhooks=3 users=0 clients=1 think-us=200000 initial-files=0 big=0.0 old-servers=0 released-only=no"
+    trial = Trial(seed=seed, duration_us=15 * SECOND_US, values=AS_FOUND | settings.parse(values))
+    scenario = trial.scenario()
+    simulation = Simulation(trial.seed, scenario.options, scenario.load)
+    simulation.run(trial.duration_us)
+    simulation.drop()
+    assert simulation.environment.events["webhook changed"]
+    assert simulation.environment.events["webhook refused"]

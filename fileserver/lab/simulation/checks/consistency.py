@@ -550,6 +550,7 @@ class ConsistencyChecker:
             if self.blob_bytes.of(record.content) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
         self.model.leases.check_store(server_id, store)
+        self.model.webhooks.check_store(server_id, store)
         check_rules(server_id, store, self.model.kept)
         check_rows(server_id, store, self.model.kept, self.blob_bytes)
         self.past.check_contents(server_id, store.history, self.blob_bytes)

@@ -321,6 +321,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
         Setting("failovers", _Part.LOAD, "failovers", _YesOrNo()),
         Setting("standbys", _Part.LOAD, "standbys", _Whole(0, 1_000)),
+        Setting("webhooks", _Part.LOAD, "webhooks", _Whole(0, 1_000)),
         Setting("shared", _Part.LOAD, "shared", _Share()),
         Setting("corner-cases", _Part.LOAD, "corner_cases", _YesOrNo()),
     )

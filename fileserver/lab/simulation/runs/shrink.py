@@ -37,6 +37,7 @@ CALM: Mapping[str, Value] = {
     "programs": 0,
     "followers": 0,
     "standbys": 0,
+    "webhooks": 0,
     "lockers": 0,
     "updaters": 0,
     "undoers": 0,
