@@ -1,7 +1,7 @@
 """Move events from the cluster to the receiver.
 
-One thread reads and another sends, so changes are collected before the history drops them, however slow the receiver
-is. The caller's thread saves the position.
+One thread reads, so changes are collected before the history drops them, however slow the receiver is. Another runs
+Trio, with a task for each POST. The caller saves the position.
 """
 
 from __future__ import annotations
@@ -9,12 +9,16 @@ from __future__ import annotations
 import math
 import threading
 import time
+from collections import OrderedDict
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
+
+import trio
 
 from fileserver.client import NotAppliedError, OutcomeUnknownError
-from fileserver.webhooks.backlog import Backlog, Event
+from fileserver.webhooks.backlog import Backlog, DeliveryStatus, Event
 from fileserver.webhooks.payloads import payload
 from fileserver.webhooks.receiver import DeliveryError, Receiver
 from fileserver.webhooks.source import Source, WrongCluster, now_us
@@ -22,24 +26,14 @@ from fileserver.webhooks.source import Source, WrongCluster, now_us
 T = TypeVar("T")
 
 _DESCRIBED_AT_ONCE: Final = 100
-_FIRST_PAUSE_SECONDS: Final = 0.25
-_PAUSE_SECONDS_MAX: Final = 15.0
-"""Together with the time for a reply, this keeps attempts less than a minute apart."""
+_BODIES_MAX: Final = 1000
+"""A body may be 10 KiB long, so further ones are dropped, and built again when they are needed."""
 _CLUSTER_PAUSE_SECONDS: Final = 0.5
 _REMINDER_SECONDS: Final = 60.0
+_LOGGED_EVENTS_MAX: Final = 100
+"""Of how many waiting events the log tells at a time, besides the oldest."""
 _STOP_SECONDS: Final = 2.0
-"""How long a stop waits for the reply to a POST, so that the next start needn't repeat it."""
-
-
-class DeliveryStatus(NamedTuple):
-    """What the notifier is doing."""
-
-    position: int
-    waiting: int
-    delivered: int
-    has_watched: bool
-    receiver_problem: str
-    cluster_problem: str
+"""How long a stop waits for the replies to POSTs, so that the next start needn't repeat them."""
 
 
 class _Stopped(Exception):
@@ -64,57 +58,81 @@ class _Problem:
 class Notifier:
     """Delivers events from `start` until `stop`, or until a failure that needs a person."""
 
-    def __init__(self, source: Source, backlog: Backlog, receiver: Receiver, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self, source: Source, backlog: Backlog, receiver: Receiver, parallel: int, warn: Callable[[str], None]
+    ) -> None:
         self._source: Final = source
         self._backlog: Final = backlog
         self._receiver: Final = receiver
+        self._parallel: Final = parallel
         self._warn: Final = warn
         self._changed: Final = threading.Condition()
-        """Guards the backlog."""
+        """Guards the backlog, the count of POSTs and the receiver's problems."""
         self._stopped: Final = threading.Event()
-        self._posting: Final = threading.Lock()
-        self._failure: Exception | None = None
+        self._has_work = trio.Event()
+        self._trio: trio.lowlevel.TrioToken | None = None
+        self._bodies: Final = OrderedDict[int, bytes]()
+        self._failure: BaseException | None = None
+        self._posting = 0
         self._delivered = 0
         self._has_watched = False
-        self._receiver_problem: Final = _Problem(warn)
+        self._receiver_problems: Final[dict[int, _Problem]] = {}
+        """By the version of the event."""
         self._cluster_problem: Final = _Problem(warn)
 
     def start(self) -> None:
         """Start both threads. Nothing joins them, because an unreachable peer would delay the exit."""
-        for step in (self._read, self._send):
-            threading.Thread(target=self._repeat, args=(step,), name=step.__name__, daemon=True).start()
+        self.spawn(self._read_all, "read")
+        self.spawn(partial(trio.run, self._send_all), "send")
+
+    def spawn(self, work: Callable[[], None], name: str) -> threading.Thread:
+        """Run a function in a new thread. If it fails, delivery stops, and `wait` raises the exception."""
+        thread = threading.Thread(target=self._guard, args=(work,), name=name, daemon=True)
+        thread.start()
+        return thread
 
     def wait(self, seconds: float) -> None:
-        """Let the threads work for a while. Raises what has stopped them: ClientError or WrongCluster."""
+        """Let the threads work for a while. Raises what has stopped them, such as ClientError or WrongCluster."""
         self._stopped.wait(seconds)
         if self._failure is not None:
             raise self._failure
 
     def stop(self) -> None:
-        """Begin no further POST, and wait briefly for the current one."""
+        """Begin no further POST, and wait briefly for the current ones."""
         self._stopped.set()
+        self._wake_sender()
         with self._changed:
             self._changed.notify_all()
-        if self._posting.acquire(timeout=_STOP_SECONDS):
-            self._posting.release()
+            self._changed.wait_for(lambda: not self._posting, _STOP_SECONDS)
 
     def progress(self) -> DeliveryStatus:
         """Return the position, and what holds it back."""
-        problems = (self._receiver_problem.text, self._cluster_problem.text)
         with self._changed:
+            oldest = self._backlog.oldest
+            problem = self._receiver_problems.get(oldest.version) if oldest else None
             return DeliveryStatus(
-                self._backlog.position, len(self._backlog), self._delivered, self._has_watched, *problems
+                position=self._backlog.position,
+                lag_us=max(now_us() - oldest.seen_us, 0) if oldest else 0,
+                waiting=len(self._backlog),
+                delivered=self._delivered,
+                has_watched=self._has_watched,
+                receiver_problem=problem.text if problem else "",
+                cluster_problem=self._cluster_problem.text,
             )
 
-    def _repeat(self, step: Callable[[], None]) -> None:
+    def _guard(self, work: Callable[[], None]) -> None:
         try:
-            while True:
-                step()
-        except _Stopped:
+            work()
+        except* _Stopped:
             pass
-        except Exception as error:  # noqa: BLE001 - `wait` raises it in the caller's thread
-            self._failure = self._failure or error
+        except* Exception as group:  # noqa: BLE001 - `wait` raises it in the caller's thread
+            self._failure = self._failure or group.exceptions[0]
             self._stopped.set()
+
+    def _wake_sender(self) -> None:
+        if self._trio is not None:
+            with suppress(trio.RunFinishedError):
+                self._trio.run_sync_soon(lambda: self._has_work.set())  # noqa: PLW0108 - the event gets replaced
 
     def _wait_until(self, condition: Callable[[], object]) -> None:
         with self._changed:
@@ -137,6 +155,13 @@ class Notifier:
                 self._cluster_problem.text = ""
                 return result
 
+    def _read_all(self) -> None:
+        try:
+            while True:
+                self._read()
+        finally:
+            self._source.close()
+
     def _read(self) -> None:
         backlog = self._backlog
         self._wait_until(lambda: not backlog.is_full)
@@ -146,49 +171,100 @@ class Notifier:
         if until < backlog.received:
             raise WrongCluster(f"the position is {backlog.received}, but the cluster is only at version {until}")
         self._has_watched = True
-        if any(each.what == "reset" for each in changes):
-            self._warn(
-                f"warning: versions {backlog.received + 1} to {until} have left the history, so only the files that "
-                "still exist are reported, and no deletions or replaced versions"
-            )
-            events = self._ask(lambda: backlog.events_in_gap(self._source.files(), until, now_us()))
-        else:
-            events = backlog.events_in(changes, now_us())
-        with self._changed:
-            backlog.add(events, until)
-            self._changed.notify_all()
+        resets = [place for place, change in enumerate(changes) if change.what == "reset"]
+        if resets:
+            changes = changes[resets[-1] + 1 :]
+            self._fill_gap(changes[0].version - 1 if changes else until)
+        changes = self._ask(partial(self._source.without_locks, changes))
+        self._add(backlog.events_in(changes, now_us()), until)
 
-    def _send(self) -> None:
-        self._wait_until(lambda: len(self._backlog))
-        with self._changed:
-            events = self._backlog.oldest(_DESCRIBED_AT_ONCE)
-        descriptions = self._ask(partial(self._source.describe, events))
-        for event, description in zip(events, descriptions, strict=True):
-            self._deliver(event, payload(event, description))
-        with self._changed:
-            self._changed.notify_all()
+    def _fill_gap(self, until: int) -> None:
+        backlog = self._backlog
+        self._warn(
+            f"warning: versions {backlog.received + 1} to {until} have left the history, so only the files that "
+            "still exist are reported, and no deletions or replaced versions"
+        )
+        self._add(self._ask(lambda: backlog.events_in_gap(self._source.files(), until, now_us())), until)
 
-    def _deliver(self, event: Event, body: bytes) -> None:
-        problem = self._receiver_problem
-        receiver = self._receiver.url.authority
-        subject = f"{event.name.decode(errors='replace')} (version {event.version})"
-        pause_seconds = _FIRST_PAUSE_SECONDS
-        while True:
-            try:
-                self._post(body)
-                break
-            except DeliveryError as error:
-                problem.note(f"{subject} is waiting for {receiver}: {error}")
-            self._pause(pause_seconds)
-            pause_seconds = min(2 * pause_seconds, _PAUSE_SECONDS_MAX)
-        if problem.text:
-            problem.text = ""
-            self._warn(f"{receiver} has accepted {subject}")
+    def _add(self, events: list[Event], until: int) -> None:
+        with self._changed:
+            self._backlog.add(events, until)
+        if events:
+            self._wake_sender()
 
-    def _post(self, body: bytes) -> None:
-        with self._posting:
-            self._pause(0)
-            self._receiver.post(body)
+    async def _send_all(self) -> None:
+        self._trio = trio.lowlevel.current_trio_token()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._receiver.close_idle_connections)
+            while not self._stopped.is_set():
+                event = await self._next_event()
+                if event is None:
+                    continue
+                body = await self._body_of(event)
+                with self._changed:
+                    if not self._stopped.is_set():
+                        self._posting += 1
+                        nursery.start_soon(self._post, event, body)
+            await trio.sleep(_STOP_SECONDS)
+            nursery.cancel_scope.cancel()
+
+    async def _next_event(self) -> Event | None:
+        """Return an event to post. If there is none, or no room for it, wait until that may have changed."""
+        self._has_work = trio.Event()
+        deadline = math.inf
+        if self._posting < self._parallel:
             with self._changed:
-                self._backlog.remove_oldest()
-                self._delivered += 1
+                if event := self._backlog.take(trio.current_time()):
+                    return event
+                deadline = self._backlog.retry_at
+        with trio.move_on_at(deadline):
+            await self._has_work.wait()
+        return None
+
+    async def _body_of(self, event: Event) -> bytes:
+        bodies = self._bodies
+        if event.version not in bodies:
+            with self._changed:
+                upcoming = self._backlog.upcoming(event, _DESCRIBED_AT_ONCE)
+            events = [each for each in upcoming if each.version not in bodies]
+            describe = partial(self._source.describe, events)
+            descriptions = await trio.to_thread.run_sync(self._ask, describe, abandon_on_cancel=True)
+            for each, description in zip(events, descriptions, strict=True):
+                bodies[each.version] = payload(each, description)
+            while len(bodies) > _BODIES_MAX:
+                bodies.popitem(last=False)
+        return bodies[event.version]
+
+    async def _post(self, event: Event, body: bytes) -> None:
+        failure = None
+        try:
+            await self._receiver.post(body)
+        except DeliveryError as error:
+            failure = error
+        with self._changed:
+            if failure is None:
+                self._note_success(event)
+            else:
+                self._note_failure(event, failure)
+            self._posting -= 1
+            self._changed.notify_all()
+        self._has_work.set()
+
+    def _note_success(self, event: Event) -> None:
+        self._backlog.accept(event)
+        self._bodies.pop(event.version, None)
+        self._delivered += 1
+        if self._receiver_problems.pop(event.version, None):
+            self._warn(f"{self._receiver.endpoint.url.authority} has accepted {_subject(event)}")
+
+    def _note_failure(self, event: Event, error: DeliveryError) -> None:
+        self._backlog.postpone(event, trio.current_time())
+        problems = self._receiver_problems
+        if event.version not in problems and (len(problems) < _LOGGED_EVENTS_MAX or event == self._backlog.oldest):
+            problems[event.version] = _Problem(self._warn)
+        if problem := problems.get(event.version):
+            problem.note(f"{_subject(event)} is waiting for {self._receiver.endpoint.url.authority}: {error}")
+
+
+def _subject(event: Event) -> str:
+    return f"{event.name.decode(errors='replace')} (version {event.version})"

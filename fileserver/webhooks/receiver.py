@@ -1,205 +1,196 @@
-"""Post JSON to one URL, over a connection that is kept open. Messages never contain the URL, which may be a secret."""
+"""Post JSON to one URL with httpcore, on Trio. Messages never contain the URL, which may be a secret.
+
+httpcore knows no proxy variables, redirects or cookies, and a webhook wants none. Its pool isn't used either, because
+that polls every connection for each request, and closes an idle one only when the next request is made.
+"""
 
 from __future__ import annotations
 
+import os
 import socket
 import ssl
-import time
-from base64 import b64encode
+from collections import deque
 from contextlib import suppress
-from pathlib import Path
-from typing import Final
-from urllib.parse import quote, unquote_to_bytes, urlsplit
+from typing import Any, Final
 
-import attrs
-import h11
+import httpcore2 as httpcore
+import trio
 
-from fileserver.client.options import read_secret
+from fileserver.webhooks.endpoint import Endpoint
 
 REPLY_SECONDS = 30.0
+IDLE_SECONDS = 2.0
+"""Firewalls silently drop idle connections, and one of them can occupy a simple server."""
 _BODY_SECONDS: Final = 1.0
 """How long to wait for the rest of a reply, which is only read to reuse the connection."""
-_PORTS: Final = {"http": 80, "https": 443}
-_BAD_URL: Final = "--to needs a URL such as https://host/path or http://host:9000/path"
-_SAFE_IN_TARGET: Final = "/?%:@!$&'()*+,;=[]"
+_FAILURES: Final = (httpcore.NetworkError, httpcore.ProtocolError, httpcore.ConnectionNotAvailable)
+_NOT_TLS: Final = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"})
+_CLIENT_CERTIFICATE: Final = "a client certificate, which notify can't send: let it check --auth-file instead"
 
 
 class DeliveryError(Exception):
     """The receiver hasn't accepted an event."""
 
 
-@attrs.frozen
-class Url:
-    """The parts of a receiver's URL."""
+class _Stream(httpcore.AsyncNetworkStream):
+    """Holds a request back until its reply is awaited, and then sends it in one piece."""
 
-    is_https: bool
-    host: str
-    port: int
-    authority: str
-    """The host, with the port if the URL has one."""
-    target: str = attrs.field(repr=False)
-    authorization: str = attrs.field(repr=False)
+    def __init__(self, inner: httpcore.AsyncNetworkStream) -> None:
+        self.unsent = b""
+        self._inner: Final = inner
+        self._socket: Final = inner.get_extra_info("socket")
 
-    @classmethod
-    def parse(cls, text: str) -> Url:
-        """Raise ValueError unless this is an absolute URL for HTTP."""
-        try:
-            parts = urlsplit(text.strip())
-            host = (parts.hostname or "").encode("idna").decode()
-            port = _PORTS[parts.scheme] if parts.port is None else parts.port
-            target = quote(parts.path or "/", _SAFE_IN_TARGET)
-            if parts.query:
-                target += f"?{quote(parts.query, _SAFE_IN_TARGET)}"
-        except (ValueError, KeyError):
-            raise ValueError(_BAD_URL) from None
-        if parts.scheme not in _PORTS or not port or " " in host or not (host and host.isprintable()):
-            raise ValueError(_BAD_URL)
-        authority = f"[{host}]" if ":" in host else host
-        if parts.port:
-            authority += f":{port}"
-        authorization = ""
-        if parts.username is not None:
-            credentials = unquote_to_bytes(f"{parts.username}:{parts.password or ''}")
-            authorization = f"Basic {b64encode(credentials).decode()}"
-        return cls(parts.scheme == "https", host, port, authority, target, authorization)
+    async def write(self, buffer: bytes, timeout: float | None = None) -> None:  # noqa: ASYNC109 - httpcore's interface
+        self.unsent += buffer
+
+    async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:  # noqa: ASYNC109
+        if self.unsent:
+            request, self.unsent = self.unsent, b""
+            with suppress(httpcore.WriteError):  # An early reply, or a TLS alert, tells more than this error.
+                await self._inner.write(request)
+        elif hasattr(socket, "TCP_QUICKACK"):  # Simple servers send their body only once their head is acknowledged.
+            with suppress(OSError):
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+        return await self._inner.read(max_bytes)
+
+    async def aclose(self) -> None:
+        self._socket.close()  # Saying goodbye in TLS could take for ever.
+
+    def get_extra_info(self, info: str) -> Any:
+        return self._inner.get_extra_info(info)
 
 
-def read_authorization(path: Path) -> str:
-    """Return the header for the content of ``--auth-file``. Raises ValueError."""
-    try:
-        text = read_secret(str(path))
-    except ValueError as error:
-        raise ValueError(f"--auth-file: {error}") from None
-    if not (text and text.isascii() and text.isprintable()):
-        raise ValueError(f"--auth-file: {path} needs one line of ASCII: a token, or a scheme and its credentials")
-    if text.lower().startswith("authorization:"):
-        raise ValueError(f"--auth-file: remove `Authorization:` from {path}, which needs only the header's value")
-    return text if " " in text else f"Bearer {text}"
+class _Connection:
+    def __init__(self, origin: httpcore.Origin, stream: httpcore.AsyncNetworkStream) -> None:
+        self._stream: Final = _Stream(stream)
+        self.http: Final = httpcore.AsyncHTTP11Connection(origin, self._stream)
+        self.used_at = 0.0
 
+    async def ask(self, request: httpcore.Request) -> httpcore.Response:
+        """Return the head of the reply."""
+        response = await self.http.handle_async_request(request)
+        if self._stream.unsent:
+            await self.http.aclose()
+            raise httpcore.RemoteProtocolError("surplus bytes after the previous reply look like another one")
+        return response
 
-def _tls_context(ca_file: Path | None) -> ssl.SSLContext:
-    try:
-        context = ssl.create_default_context(cafile=ca_file)
-    except ssl.SSLError:
-        raise ValueError(f"--to-ca: {ca_file} contains no certificate in PEM format") from None
-    except OSError as error:
-        raise ValueError(f"--to-ca: {ca_file}: {error.strerror}") from None
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would refuse home-made CAs that curl accepts.
-    return context
+    async def finish(self, response: httpcore.Response) -> None:
+        """Discard the body, so that the connection is either idle or closed."""
+        with trio.move_on_after(_BODY_SECONDS), suppress(*_FAILURES):
+            async for _ in response.aiter_stream():
+                pass
+        await response.aclose()
+        if response.status == 204 and _announces_body(response):  # That is illegal, and would spoil the next reply.
+            await self.http.aclose()
+        self.used_at = trio.current_time()
 
 
 class Receiver:
-    """An HTTP endpoint. `http.client` doesn't fit: its timeout never ends a reply that trickles in."""
+    """An HTTP endpoint, with a connection for each concurrent request."""
 
-    def __init__(self, url: Url, auth_file: Path | None = None, ca_file: Path | None = None) -> None:
-        """Read the files. Raises ValueError."""
-        if ca_file and not url.is_https:
-            raise ValueError("--to-ca needs a URL that begins with https://")
-        self.url: Final = url
-        self._auth_file: Final = auth_file
-        self._ca_file: Final = ca_file
-        self._socket: socket.socket | None = None
-        self._http = h11.Connection(h11.CLIENT)
-        self._read_files()
+    def __init__(self, endpoint: Endpoint) -> None:
+        url = endpoint.url
+        scheme = b"https" if url.is_https else b"http"
+        self.endpoint: Final = endpoint
+        self._url: Final = httpcore.URL(scheme=scheme, host=url.host, port=url.port, target=url.target)
+        self._idle: Final = deque[_Connection]()
+        """The most recently used one is last."""
 
-    def _read_files(self) -> None:
-        self._authorization = read_authorization(self._auth_file) if self._auth_file else self.url.authorization
-        self._tls = _tls_context(self._ca_file) if self.url.is_https else None
-
-    def post(self, body: bytes) -> None:
+    async def post(self, body: bytes) -> None:
         """Deliver one event. Raises DeliveryError."""
         try:
-            _require_success(self._exchange(body))
+            _require_success(await self._exchange(self._request(body)))
         except DeliveryError:
-            self.close()
-            with suppress(ValueError):  # The token or the CA may have been rotated.
-                self._read_files()
+            self.endpoint.reload()
             raise
 
-    def close(self) -> None:
-        """Close the connection, if there is one."""
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-
-    def _exchange(self, body: bytes) -> h11.Response:
-        deadline = time.monotonic() + REPLY_SECONDS
+    async def close_idle_connections(self) -> None:
+        """Close the connections that have become idle, until cancelled, and then all that are."""
         try:
-            if self._socket is not None:
-                # The receiver may have closed an idle connection, which is no failure.
-                with suppress(ConnectionError, ssl.SSLError, h11.RemoteProtocolError):
-                    return self._request(self._socket, body, deadline)
-                self.close()
-            return self._request(self._connect(deadline), body, deadline)
-        except TimeoutError:
+            while True:
+                await trio.sleep(IDLE_SECONDS / 2)
+                while self._idle and trio.current_time() > self._idle[0].used_at + IDLE_SECONDS:
+                    await self._idle.popleft().http.aclose()
+        finally:
+            while self._idle:
+                await self._idle.pop().http.aclose()
+
+    def _request(self, body: bytes) -> httpcore.Request:
+        headers = {
+            "Host": self.endpoint.url.authority,
+            "User-Agent": "quintet-notify",
+            "Content-Type": "application/json",
+            "Content-Length": str(len(body)),
+        }
+        if self.endpoint.authorization:
+            headers["Authorization"] = self.endpoint.authorization
+        return httpcore.Request("POST", self._url, headers=[*headers.items()], content=body)
+
+    async def _exchange(self, request: httpcore.Request) -> httpcore.Response:
+        try:
+            with trio.fail_after(REPLY_SECONDS):
+                connection, response = await self._ask(request)
+        except trio.TooSlowError:
             raise DeliveryError(f"no reply within {REPLY_SECONDS:g} s") from None
-        except ssl.SSLCertVerificationError as error:
-            raise DeliveryError(f"its certificate isn't trusted ({error.verify_message}): check --to-ca") from None
-        except ssl.SSLError as error:
-            raise DeliveryError(f"TLS failed ({error.reason}): check that this port serves HTTPS") from None
-        except h11.RemoteProtocolError:
-            raise DeliveryError("it sent no valid HTTP reply: check its log, the port, and http or https") from None
-        except OSError as error:
-            raise DeliveryError(error.strerror or str(error)) from None
-
-    def _connect(self, deadline: float) -> socket.socket:
-        self._socket = socket.create_connection((self.url.host, self.url.port), _remaining(deadline))
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if self._tls is not None:
-            self._socket.settimeout(_remaining(deadline))
-            self._socket = self._tls.wrap_socket(self._socket, server_hostname=self.url.host)
-        self._http = h11.Connection(h11.CLIENT)
-        return self._socket
-
-    def _request(self, stream: socket.socket, body: bytes, deadline: float) -> h11.Response:
-        headers = [
-            ("Host", self.url.authority),
-            ("User-Agent", "quintet-notify"),
-            ("Content-Type", "application/json"),
-            ("Content-Length", str(len(body))),
-        ]
-        if self._authorization:
-            headers.append(("Authorization", self._authorization))
-        head = h11.Request(method="POST", target=self.url.target, headers=headers)
-        stream.settimeout(_remaining(deadline))
-        stream.sendall(b"".join(self._http.send(each) or b"" for each in (head, h11.Data(body), h11.EndOfMessage())))
-        if hasattr(socket, "TCP_QUICKACK"):  # Simple servers send their body only once their head is acknowledged.
-            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
-        response = self._next_event(stream, deadline)
-        while not isinstance(response, h11.Response):  # Skip interim replies, such as 102.
-            response = self._next_event(stream, deadline)
-        self._finish(stream)
+        except _FAILURES as error:
+            raise DeliveryError(_explain(error, is_https=self.endpoint.url.is_https)) from None
+        await connection.finish(response)
+        if connection.http.is_idle() and response.status // 100 == 2:
+            self._idle.append(connection)
+        else:  # A new connection may reach a healthier server.
+            await connection.http.aclose()
         return response
 
-    def _finish(self, stream: socket.socket) -> None:
-        """Prepare the connection for the next request, or close it."""
-        deadline = time.monotonic() + _BODY_SECONDS
-        try:
-            while not isinstance(self._next_event(stream, deadline), h11.EndOfMessage):
-                pass
-            self._http.start_next_cycle()
-        except (OSError, h11.ProtocolError):
-            self.close()
-        if self._http.trailing_data[0]:  # Extra bytes could pass for the reply to the next event.
-            self.close()
+    async def _ask(self, request: httpcore.Request) -> tuple[_Connection, httpcore.Response]:
+        if self._idle:
+            connection = self._idle.pop()
+            with suppress(*_FAILURES):  # The receiver may have closed an idle connection, which is no failure.
+                return connection, await connection.ask(request)
+        connection = await self._connect()
+        return connection, await connection.ask(request)
 
-    def _next_event(self, stream: socket.socket, deadline: float) -> object:
-        while (event := self._http.next_event()) is h11.NEED_DATA:
-            stream.settimeout(_remaining(deadline))
-            self._http.receive_data(stream.recv(1 << 16))
-        return event
+    async def _connect(self) -> _Connection:
+        """Trio tries the host's next address whenever one has been silent for a quarter of a second."""
+        url = self.endpoint.url
+        stream = await httpcore.TrioBackend().connect_tcp(url.host, url.port)
+        if self.endpoint.tls is not None:
+            stream = await stream.start_tls(self.endpoint.tls, url.host.removesuffix("."))
+        return _Connection(self._url.origin, stream)
 
 
-def _remaining(deadline: float) -> float:
-    seconds = deadline - time.monotonic()
-    if seconds <= 0:
-        raise TimeoutError
-    return seconds
+def _announces_body(response: httpcore.Response) -> bool:
+    headers = {name.lower(): value for name, value in response.headers}
+    return headers.get(b"content-length", b"0") != b"0" or b"transfer-encoding" in headers
 
 
-def _require_success(response: h11.Response) -> None:
-    status = response.status_code
-    text = f"it answered {status} {response.reason[:100].decode('latin-1')}".strip()
+def _root_cause(error: BaseException) -> BaseException:
+    if isinstance(error, BaseExceptionGroup):  # There is one for each address.
+        return _root_cause(error.exceptions[0])
+    return _root_cause(error.__cause__) if error.__cause__ else error
+
+
+def _explain(error: Exception, *, is_https: bool) -> str:
+    match cause := _root_cause(error):
+        case ssl.SSLCertVerificationError():
+            return f"its certificate isn't trusted ({cause.verify_message}): check --to-ca"
+        case ssl.SSLError(reason="TLSV13_ALERT_CERTIFICATE_REQUIRED"):
+            return f"it demands {_CLIENT_CERTIFICATE}"
+        case ssl.SSLError() if cause.reason in _NOT_TLS:
+            return f"TLS failed ({cause.reason}): check that this port serves HTTPS"
+        case ssl.SSLError() if cause.reason and "EOF" not in cause.reason:
+            return f"TLS failed ({cause.reason}): check its log, and whether it demands {_CLIENT_CERTIFICATE}"
+        case socket.gaierror():
+            return f"its name can't be resolved: {cause.strerror}"
+        case OSError(errno=int(number)) if not isinstance(cause, ssl.SSLError | ConnectionResetError | BrokenPipeError):
+            return os.strerror(number)
+    if is_https:
+        return f"it sent no valid HTTP reply: check its log, the port, and whether it demands {_CLIENT_CERTIFICATE}"
+    return "it sent no valid HTTP reply: check its log, the port, and http or https"
+
+
+def _require_success(response: httpcore.Response) -> None:
+    status = response.status
+    text = f"it answered {status} {response.extensions['reason_phrase'][:100].decode('latin-1')}".strip()
     match status // 100:
         case 2:
             return

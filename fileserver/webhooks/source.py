@@ -16,12 +16,13 @@ from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.results import Change, ListedFile
 from fileserver.client.selection.choosing import may_read_all
-from fileserver.client.session import Reply, run, status_in
+from fileserver.client.session import Reply, expect, run, status_in
 from fileserver.client.watches.watch import Watcher
-from fileserver.model.answers import Details, EventPage, FoundVersion
+from fileserver.model.answers import CopyRecords, Details, EventPage, FoundVersion
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version
-from fileserver.model.queries import FindVersion, GetStatus, Info, Log, Query
+from fileserver.model.locks.lock_marks import was_lock
+from fileserver.model.queries import FindVersion, GetStatus, Info, ListCopyRecords, Log, Query
 from fileserver.model.s3.version_ids import id_of
 from fileserver.webhooks.backlog import CREATED, Event
 from fileserver.webhooks.payloads import Description
@@ -47,6 +48,22 @@ def current_state(client: Client, prefix: Name) -> SavedPosition:
         return SavedPosition(status_in(run(client.session.call(GetStatus()))).cluster_id, watch.version)
 
 
+def has_inherited_files(client: Client, prefix: Name) -> bool:
+    """Return whether a prefix may have come from another cluster, with events that were still waiting there."""
+    status = status_in(run(client.session.call(GetStatus())))
+    if status.last_restore or status.predecessors:
+        return True
+    copies = run(client.session.call(ListCopyRecords(with_changes=False, prefix=prefix)))
+    return bool(expect(CopyRecords, copies).records)
+
+
+def require_cluster(client: Client, cluster_id: str | None) -> None:
+    """Raise WrongCluster if the client's last reply came from another cluster. A server that runs alone has no id."""
+    found = client.session.servers.cluster_id
+    if found not in (None, cluster_id or ""):
+        raise WrongCluster(f"the position belongs to the cluster {cluster_id}, but this one is {found}")
+
+
 def _require_permission(client: Client, prefix: Name) -> None:
     if not run(may_read_all(client.session, prefix)):
         shown = prefix.decode(errors="replace")
@@ -64,11 +81,13 @@ class Source:
     def __init__(self, client: Client, prefix: Name, state: SavedPosition) -> None:
         self._client: Final = client
         self._prefix: Final = prefix
-        self._cluster_id: Final = state.cluster_id or ""  # A server that runs alone has none.
+        self._cluster_id: Final = state.cluster_id
         self._watcher: Final = Watcher(client.session, prefix, state.version, with_content=False)
         self._connection: int | None = None
         """The watcher's count of disconnections while it has the connection that `connect` has made."""
         self._is_checked = False
+        self._locks: set[Name] = set()
+        """The names that are known to be locks at the version that `without_locks` has reached."""
 
     @property
     def is_connected(self) -> bool:
@@ -98,13 +117,38 @@ class Source:
         assert feed.resume_after is not None, "the watch has begun"
         return changes, feed.resume_after
 
+    def close(self) -> None:
+        """End the watch."""
+        self._watcher.close()
+
+    def without_locks(self, changes: Sequence[Change]) -> list[Change]:
+        """Return the next changes, except for those of locks. In doubt, a file counts as data."""
+        lock_versions = self._lock_versions([it for it in changes if it.what == "write" and it.expires_in_seconds])
+        remaining = []
+        for change in changes:
+            name = bytes(change.name)
+            is_release = name in self._locks and change.what in ("delete", "expire")
+            self._locks.discard(name)
+            if change.version in lock_versions:
+                self._locks.add(name)
+            elif not is_release:
+                remaining.append(change)
+        return remaining
+
+    def _lock_versions(self, expiring: Sequence[Change | ListedFile]) -> set[int]:
+        replies = self._ask([Info(bytes(it.name), version=it.version) for it in expiring])
+        return {reply.file.version for reply in replies if isinstance(reply, Details) and was_lock(reply.file)}
+
     def files(self) -> Iterator[ListedFile]:
-        """Yield all files, holding only one page at a time."""
+        """Yield all files except locks, holding only one page at a time."""
+        self._locks = set()
         after = b""
         while True:
             page = self._client.list(self._prefix, after=after, limit=_PAGE_FILES)
             self._check()
-            yield from page
+            lock_versions = self._lock_versions([each for each in page if each.expires_in_seconds])
+            self._locks |= {bytes(each.name) for each in page if each.version in lock_versions}
+            yield from (each for each in page if each.version not in lock_versions)
             if len(page) < _PAGE_FILES:
                 return
             after = page[-1].name
@@ -142,9 +186,7 @@ class Source:
             self._require_same_cluster()  # This explains a denial too.
 
     def _require_same_cluster(self) -> None:
-        found = self._client.session.servers.cluster_id
-        if found not in (None, self._cluster_id):
-            raise WrongCluster(f"the position belongs to the cluster {self._cluster_id}, but this one is {found}")
+        require_cluster(self._client, self._cluster_id)
 
 
 def _from_version(event: Event, version: Version) -> Description:

@@ -35,7 +35,7 @@ BUGS = {
         IN_ORDER,
         Trial.crash_with_waiting_events,
         "backlog.py",
-        "self._waiting[0].version - 1 if self._waiting else self.received",
+        "self.oldest.version - 1 if self.oldest else self.received",
         "self.received",
     ),
     "gap-in-order-of-names": Bug(
@@ -45,8 +45,8 @@ BUGS = {
         IN_ORDER,
         Trial.kill_receiver,
         "notifier.py",
-        "self._pause(pause_seconds)",
-        "self._backlog.remove_oldest(); break",
+        "self._backlog.postpone(event, trio.current_time())",
+        "self._backlog.accept(event)",
     ),
     "permission-is-not-checked": Bug(
         IN_ORDER, Trial.narrow_permission, "source.py", "_require_permission(self._client, self._prefix)", "pass"

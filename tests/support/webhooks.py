@@ -53,6 +53,8 @@ class _Handler(BaseHTTPRequestHandler):
 class Receiver(ThreadingHTTPServer):
     """Records each attempt, and the events that it has accepted. `status_for` chooses the reply."""
 
+    request_queue_size = 64
+
     def __init__(self, port=0, tls=None):
         super().__init__(("127.0.0.1", port), _Handler)
         if tls:
@@ -105,7 +107,7 @@ class Command(Process):
 
     def wait_for_output(self, text):
         wait_for(lambda: text in self.output or self.poll() is not None, lambda: self.output)
-        assert text in self.output
+        assert text in self.output, self.output
 
 
 @contextmanager

@@ -31,6 +31,7 @@ from fileserver.model.commands import Proposal, RetireStandby
 from fileserver.model.health.status import ServerStatus
 from fileserver.platforms import probes
 from fileserver.systemd import jobs
+from fileserver.webhooks.record import WebhookRecord, remove_record
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
 
 _OVERLAP_SECONDS: Final = 10 * 365 * 24 * 3600
@@ -225,6 +226,24 @@ class JobAccess:
                 is_same = each.prefix.encode() == prefix and each.address in map(str, targets)
                 if is_same and each.user not in ("", self.login.user):
                     run(self._client.session.call(Proposal((RetireStandby(prefix, each.address.encode()),))))
+
+    def hand_over_webhook(self, record: WebhookRecord, job: jobs.Job) -> None:
+        """Let the job's user claim a record that belongs to another one, such as that of a previous machine's job."""
+        if not self._is_admin:
+            return
+        found = record.read()
+        if found and found.user not in (b"", _user_for(job).encode()):
+            remove_record(self._client, record.prefix, record.id)
+            record.set(found.version, only_if_missing=True)
+
+    def retire_replaced_webhooks(self, record: WebhookRecord) -> None:
+        """Remove what the job has recorded while it had other filters. Nothing updates that, so it would alert."""
+        if not self._is_admin:  # The caller's user may have further webhooks.
+            return
+        with suppress(ClientError):  # The job works anyway, and `health` says how to remove the record.
+            for each in ServerStatus.parse(self._client.status()).webhooks:
+                if each.user == self.login.user and each.id != record.id:
+                    remove_record(self._client, record.prefix, each.id)
 
 
 def _extend(client: Client, user: User, rights: dict[str, Any]) -> str:

@@ -16,13 +16,12 @@ from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.backups.target import target_access, warn_of_missing_settings
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.job_access import JobAccess, Need
-from fileserver.cli.fs_commands.positions import move_to, state_at
+from fileserver.cli.fs_commands.positions import announce_new, find_start, move_to, state_at
 from fileserver.cli.outcome import reporting
 from fileserver.cli.service_option import PATIENCE_SECONDS, explained, print_warnings
 from fileserver.client import ClientError, DeniedError
 from fileserver.client.arguments import encode_prefix
 from fileserver.config import Address
-from fileserver.config.text_files import decode_text
 from fileserver.host.durable_file import write_durably
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster import login_file
@@ -32,7 +31,8 @@ from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from fileserver.systemd import jobs, service
 from fileserver.systemd.notify import CAUGHT_UP, RETRYING
 from fileserver.webhooks import state_file
-from fileserver.webhooks.receiver import read_authorization
+from fileserver.webhooks.endpoint import read_authorization, read_ca
+from fileserver.webhooks.record import WebhookRecord
 from fileserver.webhooks.source import current_state
 from fileserver.webhooks.state_file import SavedPosition, StateFileError
 from raftnode.network.tls.files import TlsFiles
@@ -161,6 +161,7 @@ def _refuse_second_standby(unit: str, place: jobs.JobLogin, new: Login) -> None:
 def install_notify(
     cluster: ClusterAccess,
     prefix: str,
+    key: bytes,
     url: str,
     auth_file: Path | None,
     ca_file: Path | None,
@@ -179,14 +180,13 @@ def install_notify(
             copies[files.authorization] = read_authorization(auth_file)
         if ca_file:
             options.append(f"--to-ca={files.ca}")
-            copies[files.ca] = decode_text(ca_file.read_bytes())
+            copies[files.ca] = read_ca(ca_file)
         job = jobs.plan_notify(job_name, [*_arguments(cluster), *options, "--", prefix])
         cluster.apply_login_before_sudo()
         name = encode_prefix(os.fsencode(prefix))
         access = JobAccess(Need(cluster, "read", name), job.logins[0], stack)
-        wanted = _position_for_job(access, name, files.state, position)
-        if position is None and wanted is not None:
-            _warn_of_other_webhooks(job_name, wanted)
+        record = WebhookRecord(access.client, name, key)
+        wanted = _position_for_job(record, job_name, files.state, position)
         job = access.watched(job)
         unit = f"{job.name}.service"
         has_copies = all(_text_in(path) == text for path, text in copies.items())
@@ -198,7 +198,9 @@ def install_notify(
             if wanted is not None:
                 service.stop(unit)
                 move_to(files.state, wanted)
+            access.hand_over_webhook(record, job)
             _install(job, [access])
+            access.retire_replaced_webhooks(record)
         print(f"{_wait_until_caught_up(unit)}\n{unit} posts the changes, and starts at boot")
         for path in filter(None, (auth_file, ca_file)):
             print(f"the job has its own copy of {path}, so repeat this command when that file changes")
@@ -218,22 +220,30 @@ def _warn_of_other_webhooks(name: str, start: SavedPosition) -> None:
                 )
 
 
-def _position_for_job(access: JobAccess, prefix: bytes, path: Path, position: int | str | None) -> SavedPosition | None:
+def _position_for_job(
+    record: WebhookRecord, job_name: str, path: Path, position: int | str | None
+) -> SavedPosition | None:
     """Return what the job's state file has to be set to, if anything. Never let a job that works lose its position."""
     try:
         saved = state_file.load(path)
     except StateFileError as error:
         fail(str(error))
     if position is not None:
-        wanted = state_at(access.client, prefix, position)
+        wanted = state_at(record.client, record.prefix, position)
         return None if wanted == saved else wanted
-    current = current_state(access.client, prefix)
-    if saved is not None and saved.cluster_id != current.cluster_id:
+    if saved is None:
+        state, found = find_start(record)
+        if found is None:
+            announce_new(record, state.version)
+            _warn_of_other_webhooks(job_name, state)
+        return state
+    current = current_state(record.client, record.prefix)
+    if saved.cluster_id != current.cluster_id:
         fail(
             f"the job's position belongs to the cluster {saved.cluster_id}, but this one is {current.cluster_id}: "
             "add `--set-position 0` to report all existing files, or `--set-position now` to skip them"
         )
-    return None if saved else current
+    return None
 
 
 def _text_in(path: Path) -> str | None:
