@@ -41,6 +41,7 @@ _LIMITS = {
         "cli.fs_commands.backups.standby._LOOK_SECONDS": 0.03,
         "cli.fs_commands.backups.standby._REPORT_SECONDS": 0,
     },
+    "notify": {"cli.fs_commands.notify.SAVE_SECONDS": 0.05, "webhooks.record.HEARTBEAT_SECONDS": 0.3},
     # The limits below are raised. A busy machine mustn't cost a lock, and no change may happen behind the model's back.
     "lock": {"client.locks.contender.REPLY_SECONDS": 60},
     # The contender comes last, or a module that is imported here would keep the raised value for good.

@@ -254,6 +254,8 @@ BROAD_BUGS = {
         "store/formats/snapshot.py", "_load_attributes", "return"),
     "standbys-delete-nothing": BroadBug("ordinary-file", "copies",
         "backup/standby/sending.py", "_deletions", "return"),
+    "webhooks-begin-now-on-a-new-machine": BroadBug("file-with-a-webhook", "webhooks",
+        "webhooks/record.py", "read", "return None"),
     "members-are-never-removed": BroadBug("changes-of-members", "members",
         "client/access/members.py", "remove", "return"),
     "health-lets-any-server-stop": BroadBug("lost-server", "servers",

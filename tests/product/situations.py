@@ -26,6 +26,7 @@ _SPECIAL_SUBJECTS = {
     "protection",
     "retries",
     "undoing",
+    "webhooks",
 }
 """The steps of these subjects run only in the situations that name them."""
 _WHOLE_FOLDER = {"back_up_into_directory", "insert_row", "check_mirror", "check_followed_directory"}
@@ -250,6 +251,14 @@ SITUATIONS = {
         checks=[call("check_standby"), call("check_mirror"), call("check_followed_directory")],
         steps=_CHANGES - {"let_expire"} | {"remove", "move_or_copy", "tag", "take_lock", "delete_all", "rename_all"},
         varied=(),
+    ),
+    "file-with-a-webhook": Situation(
+        [write(NAME)],
+        _file_is(_is_ordinary),
+        circumstances=[call("check_webhook")],
+        checks=[call("check_webhook")],
+        steps=_steps_of("webhooks") | _CREATIONS | {"delete", "patch", "rename_all", "revert_file", "take_lock"},
+        varied=_steps_of("webhooks"),
     ),
     "user-who-may-write": _as_anna("write", "", varied={"write"}),
     "user-who-may-only-read": _as_anna("read", "", {"create_lock_file"}, varied=_CHANGES, expects_refusals=True),

@@ -39,7 +39,6 @@ COMMANDS_WITHOUT_STEP = {
     "refresh": "only systemd starts it, and tests/project/deploy runs a real one",
     "follow": "only systemd starts it, as it does the jobs of --service, and tests/project/deploy runs a real one",
     "members add": "machines join a cluster of init with a token, and members replace shares its code",
-    "notify": "it changes no file, and tests/support/webhook_trials.py checks its events under faults",
 }
 
 
