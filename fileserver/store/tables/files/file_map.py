@@ -48,7 +48,7 @@ class FileMap(Mapping[Name, StoredFile]):
         self.packed: Final = PageList(limits.page_files)
         self.pins: Final = Pins()
         self.reused = 0
-        """How many files have been unpacked other than to delete them, which estimates the working set."""
+        """How many files have been unpacked to change them, which estimates the working set."""
         self._blobs: Final = blobs
         self._cache: Final[dict[int, dict[Name, StoredFile]]] = {}
         """Copies of the packed files that were read recently, in shards."""
@@ -161,17 +161,23 @@ class FileMap(Mapping[Name, StoredFile]):
                 self._blobs.pin(self.pins, entry.blob_ids)
             self.unpacked.pop(entry.name)
 
-    def unpack(self, name: Name, *, is_reused: bool) -> StoredFile:
+    def unpack(self, name: Name) -> StoredFile:
         """Unpack a file, and return it; `NO_FILE` if no packed file has this name."""
+        file = self.pop_packed(name)
+        if file is not NO_FILE:
+            self.unpacked.add(name, file)
+            self.reused += 1
+        return file
+
+    def pop_packed(self, name: Name) -> StoredFile:
+        """Remove a packed file, and return it; `NO_FILE` if no packed file has this name."""
         entry = self.packed.get(name)
         if entry is None:
             return NO_FILE
         file = self._cache_shard(name).pop(name, None) or self._decode(entry)
         self.packed.remove(name)
-        self._blobs.unpin(self.pins, blob_ids_in(entry.blob_ids))
-        self.unpacked.add(name, file)
-        if is_reused:
-            self.reused += 1
+        if entry.blob_ids:
+            self._blobs.unpin(self.pins, blob_ids_in(entry.blob_ids))
         return file
 
     def shrink(self) -> bool:

@@ -206,14 +206,14 @@ class FileTable:
             self._replace_origin(name, old_origin, origin)
         files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
-    def unpack(self, name: Name, *, is_reused: bool = True) -> StoredFile:
+    def unpack(self, name: Name) -> StoredFile:
         """Unpack a file that is about to change, and return it; `NO_FILE` if it doesn't exist.
 
         It must not be unpacked already.
         """
         if not self.files.packed.files:
             return NO_FILE
-        file = self.files.unpack(name, is_reused=is_reused)
+        file = self.files.unpack(name)
         for view in self.views:
             view.name_unpacked(name)
         return file
@@ -360,8 +360,11 @@ class FileTable:
     def _take_out(self, name: Name) -> StoredFile:
         """Remove a file from everything but `deadlines`, and return it."""
         if self.files.packed.files and name not in self.files.unpacked.by_name:
-            self.unpack(name, is_reused=False)
-        file = self.files.unpacked.pop(name)
+            file = self.files.pop_packed(name)
+            for view in self.views:
+                view.name_unpacked(name)
+        else:
+            file = self.files.unpacked.pop(name)
         version, deadline_us, size, content, attributes, _, origin = file
         for view in self.views:
             view.save(name, file)

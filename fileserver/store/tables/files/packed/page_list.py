@@ -29,6 +29,8 @@ from fileserver.store.tables.files.packed.pages import OpenPage, encode_page, ma
 PAGE_BYTES: Final = 16 << 10
 """Pages with larger entries get fewer, because a lookup decompresses the whole page."""
 _PAGE_OVERHEAD_BYTES: Final = 250
+_REWRITTEN_BYTES_MIN: Final = 1024
+"""A smaller page waits for `PageList.compact`, so that deleting a folder doesn't rewrite each page at every halving."""
 _name_of: Final = attrgetter("name")
 _record_of: Final = attrgetter("record")
 
@@ -174,7 +176,8 @@ class PageList:
         self.counts[number] -= 1
         self.files -= 1
         self._compacted = min(self._compacted, number)
-        if 2 * listed.removed.bit_count() > len(names):
+        is_mostly_removed = 2 * listed.removed.bit_count() > len(names)
+        if not self.counts[number] or (is_mostly_removed and len(data) > _REWRITTEN_BYTES_MIN):
             self._replace(number, listed.entries())
 
     def compact(self, pages_max: int) -> bool:
