@@ -6,18 +6,29 @@ import json
 
 import pytest
 
+from fileserver.model.answers import VersionPage
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, date_of, is_changed_since
-from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
+from fileserver.model.keeping.kept import (
+    FOREVER,
+    UNPROTECTED,
+    UNRECORDED,
+    Protection,
+    RetentionMode,
+    Version,
+    VersionKind,
+)
 from fileserver.model.queries import Read
 from fileserver.protocol.details import (
     JSON_BYTES_MAX,
     encode_entry,
     encode_version,
+    encode_versions,
     format_date,
     parse_entry,
     parse_version,
+    parse_versions,
 )
 from fileserver.protocol.parser import RequestParser
 from tests.support.protocol.requests import attributes, parse, whys
@@ -120,6 +131,20 @@ def test_a_recorded_ttl_survives_a_round_trip(ttl_seconds: int, shown: int | Non
     line = encode_version(version, 0)
     assert json.loads(line).get("ttl") == shown
     assert parse_version(line) == version
+
+
+@pytest.mark.parametrize("protection", [Protection(RetentionMode.COMPLIANCE, 9), UNPROTECTED._replace(is_held=True)])
+def test_a_page_of_protected_versions_survives_a_round_trip(protection: Protection) -> None:
+    version = Version(b"a", VersionKind.KEPT, File(3, 0, 0, b""), 2, since_us=7, protection=protection)
+    lines = encode_versions(VersionPage([version, version], 0))
+    parsed = parse_versions(lines.removesuffix(b"\n")).versions
+    assert [each._replace(fate=version.fate) for each in parsed] == [version, version]
+
+
+@pytest.mark.parametrize("parse_lines", [parse_version, parse_versions])
+def test_a_version_needs_its_keys(parse_lines) -> None:
+    with pytest.raises(ValueError, match="not the description of a version"):
+        parse_lines(b'{"name": "a"}')
 
 
 def test_an_age_of_zero_is_not_taken_for_an_unknown_age() -> None:

@@ -586,6 +586,27 @@ def test_a_prefix_that_ends_within_an_escape_selects_by_name(store):
     assert store.kept.usage(b"s/a%2") == (2, 2)
 
 
+def test_a_folder_with_several_readable_prefixes_is_listed_once(store):
+    run(store, write(b"s/d/a", b"x"), write(b"s/d/b", b"x"))
+    listed = all_versions(store, (b"s/d/a", b"s/d/b"), ListAllVersions(9, with_folders=True, prefix=b"s/"), b"")
+    assert [each.name for each in listed if each] == [b"s/d/"]
+
+
+def test_a_listing_continues_at_any_version_across_leaves(store):
+    names = [b"s/%02d" % number for number in range(60)]
+    run(store, *(write(name, b"x") for name in (*names, *names[::2], *[names[30]] * 200)))
+
+    def listed(start, before):
+        query = ListAllVersions(999, prefix=b"s/", before=before)
+        return [(each.name, each.id) for each in all_versions(store, (b"s/",), query, start) if each]
+
+    whole = listed(b"", store.version + 1)
+    assert len(whole) == 291  # With s/a.
+    assert whole == sorted(whole, key=lambda each: (each[0], -each[1]))
+    for at in range(0, len(whole), 7):
+        assert listed(*whole[at]) == whole[at + 1 :]
+
+
 def test_the_usage_of_many_prefixes_is_that_of_each(store):
     names = [b"s/%d%b" % (n, b"%20" * (n % 3)) for n in range(300)]
     run(store, *(write(name, name) for name in names * 3))
