@@ -27,7 +27,7 @@ from fileserver.model.commands import (
     SetLease,
     SetLocks,
 )
-from fileserver.model.content.contents import Content, Piece, bytes_of, pieces_of, size_of
+from fileserver.model.content.contents import Content, Piece, bytes_of, cached_bytes_of, pieces_of, size_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
@@ -143,6 +143,8 @@ def encode_contents(answer: Contents) -> bytes | Sequence[Piece]:
     """Return the reply to a read, in pieces if it is long."""
     version, deadline_us, size, content, _, _, _ = answer.file
     exptime = remaining_seconds(deadline_us, answer.clock_us) if deadline_us else 0
+    if type(content) is tuple and size <= JOINED_BYTES_MAX:
+        content = cached_bytes_of(content) or content
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
         return b"CONTENTS %d %d %d\r\n%b\r\n" % (version, size, exptime, content)
     return _with_content(b"CONTENTS %d %d %d\r\n" % (version, size, exptime), content)
@@ -158,6 +160,8 @@ def _encode_excerpt(answer: Excerpt) -> bytes | Sequence[Piece]:
         details = b" #%d%b" % (file.identity, details)
     size = size_of(content)
     line = b"CONTENTS %d %d %d %d%b\r\n" % (file.version, size, file.exptime(answer.clock_us), file.size, details)
+    if type(content) is tuple and size <= JOINED_BYTES_MAX:
+        content = cached_bytes_of(content) or content
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
         return b"%b%b\r\n" % (line, content)
     return _with_content(line, content)

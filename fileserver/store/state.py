@@ -118,6 +118,11 @@ class State:
         return tuple(each for each in self.domains if each.key)
 
     @property
+    def loose_bytes(self) -> int:
+        """How much content of files and kept versions stays in memory even if all blobs are evicted."""
+        return self.table.resident_bytes + self.kept.resident_bytes
+
+    @property
     def sealable_bytes(self) -> int:
         """How much loose content of files and kept versions the leader could move into blobs."""
         return self.table.sealable.size_bytes + self.kept.sealable.size_bytes

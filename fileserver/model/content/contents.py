@@ -106,6 +106,19 @@ def bytes_of(content: Content) -> bytes:
     return content if isinstance(content, bytes) else b"".join(loaded_pieces(content))
 
 
+def cached_bytes_of(rope: Rope) -> bytes | None:
+    """Return the content of a sealed file of one block, if that is cached. Sending bytes is far cheaper than a rope."""
+    extent = rope[-1]
+    head = rope[0] if len(rope) > 1 else b""
+    if type(extent) is not Extent or type(head) is not bytes or len(rope) > 2 or extent.end > BLOCK_BYTES:
+        return None
+    block = extent.blob.blocks.get(0)
+    if block is None:
+        return None
+    extent.blob.was_read = True
+    return head + block[extent.start : extent.end]
+
+
 def size_of(content: Content) -> int:
     """Return the length of content in bytes."""
     return len(content) if isinstance(content, bytes) else sum(map(len, content))

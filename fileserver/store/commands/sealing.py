@@ -1,4 +1,4 @@
-"""Moving content of medium size into blobs and back, as the leader says (:mod:`fileserver.server.resources.sealing`).
+"""Moving small and medium content into blobs and back, as the leader says (:mod:`fileserver.server.resources.sealing`).
 
 Theory of operation
     Every server has the content already, so `Seal` only names a version. The file, its row and the history then share
@@ -30,9 +30,17 @@ from fileserver.model.commands import ANY_VERSION, Seal, Unseal
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, Blob, Extent
 from fileserver.model.content.contents import FEW_PIECES, Content, Piece, extents_of, join_all, pieces_of
 from fileserver.model.files import File, Name
+from fileserver.model.versions import SMALL_FILES_SEALED_SINCE
 from fileserver.store.content import reverse_deltas
 from fileserver.store.content.layout import Layout
-from fileserver.store.content.medium import digest_of, number_bytes, sealable_bytes, sealed
+from fileserver.store.content.medium import (
+    digest_of,
+    is_sealable_small,
+    number_bytes,
+    sealable_bytes,
+    sealed,
+    sealed_small,
+)
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import EDITED, KEPT, Row
 
@@ -56,10 +64,22 @@ def _has_record(holder: File | Row) -> bool:
     return isinstance(holder, Row) and bool(holder.flags & EDITED)
 
 
+def _small_content(state: State, holder: File | Row) -> bytes:
+    """Return a version's content if it is small and may be sealed. Locks, sessions and caches never wait for a disk."""
+    has_deadline = isinstance(holder, File) and holder.deadline_us
+    if state.cluster_version < SMALL_FILES_SEALED_SINCE or has_deadline or _has_record(holder):
+        return b""
+    content = holder.content
+    return content if isinstance(content, bytes) and is_sealable_small(content) else b""
+
+
 def seal(command: Seal, state: State) -> None:
     """Seal a version, unless it is gone."""
     holder = holder_of(state, command.name, command.version)
-    if holder is None or not sealable_bytes(holder.content):
+    if holder is None:
+        return
+    small = _small_content(state, holder)
+    if not (small or sealable_bytes(holder.content)):
         return
     twin = holder_of(state, command.twin, command.twin_version) if command.twin_version else None
     shared = {}
@@ -71,6 +91,11 @@ def seal(command: Seal, state: State) -> None:
         blob = _equal_blob(shared, piece)
         return state.sealer.seal_medium(piece) if blob is None else blob.whole()
 
+    if small:
+        _replace(state, command.name, holder, sealed_small(small, blob_for))
+        if isinstance(holder, File):
+            state.table.files.unpacked.arrivals += 1  # It saves little memory until the packer comes by.
+        return
     if _has_record(holder):
         head_bytes = reverse_deltas.head_bytes(holder.content)
     else:

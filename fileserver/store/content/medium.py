@@ -12,15 +12,26 @@ from hashlib import sha256
 from typing import Final, Generic, TypeVar
 
 from fileserver.model.content.blobs import Extent
-from fileserver.model.content.contents import FEW_PIECES, Content, Piece, content_of, is_small, pieces_of
+from fileserver.model.content.contents import (
+    FEW_PIECES,
+    SHARED_BYTES_MIN,
+    Content,
+    Piece,
+    content_of,
+    is_small,
+    pieces_of,
+)
 
 LOOSE_BYTES_MAX: Final = 4096
-"""A piece of this size stays in memory, because a file of its own would be mostly empty."""
+"""A piece of this size stays in memory while there is enough, because a file of its own would be mostly empty."""
+SEALED_BYTES_MIN: Final = SHARED_BYTES_MIN
+"""Shorter content is never sealed. It can be packed instead."""
 _DIGEST_BYTES: Final = 20
 
 Key = TypeVar("Key")
 NUMBER: Final = re.compile(rb"([+-]?[0-9]{1,20}) *")
 """Content that ``incr`` accepts. memcached may have padded the number with spaces."""
+_COUNTER_CHARACTERS: Final = re.compile(rb"[\s0-9+-]*")
 
 
 def number_bytes(content: Content) -> int:
@@ -38,6 +49,26 @@ def sealable_bytes(content: Content) -> int:
     if len(content) > FEW_PIECES:
         return 0
     return sum([len(it) for it in content if type(it) is bytes and len(it) > LOOSE_BYTES_MAX])
+
+
+def is_sealable_small(content: Content) -> bool:
+    """Return whether small content is worth a blob. The end of a rope isn't, or each append might become one."""
+    if type(content) is not bytes or not SEALED_BYTES_MIN <= len(content) <= LOOSE_BYTES_MAX:
+        return False
+    return 2 * _counter_bytes(content) < len(content)
+
+
+def _counter_bytes(content: bytes) -> int:
+    """Return the length of a small file's head: all that could be a counter, which white space may pad to 4 KiB."""
+    match = _COUNTER_CHARACTERS.match(content)
+    return match.end() if match else 0
+
+
+def sealed_small(content: bytes, seal: Callable[[bytes], Extent]) -> Content:
+    """Return equal content with a blob for all but the head."""
+    head_bytes = _counter_bytes(content)
+    extent = seal(content[head_bytes:])
+    return (content[:head_bytes], extent) if head_bytes else (extent,)
 
 
 def sealed(content: Content, head_bytes: int, seal: Callable[[bytes], Extent]) -> Content:

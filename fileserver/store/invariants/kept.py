@@ -54,7 +54,7 @@ def _check_order(index: RowIndex) -> None:
 
 
 def _check_totals(table: VersionTable) -> None:
-    rows = tombstones = name_bytes = versions = charged_bytes = resident_bytes = digest = 0
+    rows = tombstones = name_bytes = versions = charged_bytes = resident_bytes = ropes = digest = 0
     for row in table.index.all_rows():
         rows += 1
         tombstones += bool(row.flags & TOMBSTONE)
@@ -64,12 +64,14 @@ def _check_totals(table: VersionTable) -> None:
             versions += 1
             charged_bytes += row.charged_bytes
             resident_bytes += version_table._memory_of(row.content)
+            ropes += isinstance(row.content, tuple)
     require_equal("the number of rows", table.rows, rows)
     require_equal("the number of tombstones", table.tombstones, tombstones)
     require_equal("the length of the rows' names", table.name_bytes, name_bytes)
     require_equal("the number of kept versions", table.versions, versions)
     require_equal("the charged bytes of kept versions", table.charged_bytes, charged_bytes)
     require_equal("the memory of kept versions", table.resident_bytes, resident_bytes)
+    require_equal("the number of kept ropes", table.ropes, ropes)
     require_equal("the rows' digest", table.digest, digest)
 
 

@@ -22,7 +22,7 @@ class UnpackedFiles:
     by_path: PathIndex = attrs.field(init=False)
     """The names in the order of listings. Snapshots and checkpoints have the order of names."""
     arrivals: int = attrs.field(default=0, init=False)
-    """How many files were added since the packer last ran."""
+    """How many files were added, or have become packable, since the packer last ran."""
 
     def __attrs_post_init__(self) -> None:
         """Create the index of paths."""

@@ -291,6 +291,10 @@ class RowIndex:
         """Yield all rows."""
         return self._rows((b"", b"", 0), _END, ANY_ROW, reverse)
 
+    def ranges_after(self, name: Name, row_id: int) -> Iterator[tuple[Leaf, int, int]]:
+        """Yield each leaf that has rows after this one, with their range."""
+        return self._between((*_order(name), row_id + 1), _END)
+
     def rows_with(self, prefix: Name, mask: int = ANY_ROW) -> Iterator[Row]:
         """Yield the rows whose names begin with a prefix, and that have any of the flags in ``mask``."""
         for leaf in self.leaves_with(prefix):

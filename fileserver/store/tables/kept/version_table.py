@@ -140,6 +140,8 @@ class VersionTable:
     charged_bytes: int = attrs.field(default=0, init=False)
     resident_bytes: int = attrs.field(default=0, init=False)
     """The memory that the content takes beside its blobs."""
+    ropes: int = attrs.field(default=0, init=False)
+    """How many kept versions have their content in pieces, which are usually blobs."""
     sealable: SealableIndex[tuple[Name, int]] = attrs.field(factory=SealableIndex, init=False)
     """The kept versions, by name and id."""
     _sum_of_flags: int = attrs.field(default=0, init=False)
@@ -673,6 +675,7 @@ class VersionTable:
             self.resident_bytes += sign * len(content)
         else:
             self.resident_bytes += sign * _memory_of(content)
+            self.ropes += sign * (type(content) is tuple)
             row_id = leaf.numbers[at * WIDTH + ID]
             self.sealable.note((name, row_id), content if sign > 0 else b"")
         if self._quotas.by_prefix:
