@@ -146,6 +146,10 @@ class Reason(Enum):
     OVERLOADED = "too many changes wait for the cluster already"
     MEMORY_FULL = "this server's memory is nearly full: delete files, or give it more"
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
+    KEPT_MEMORY_FULL = (
+        "too little memory to keep more deleted files under their retention rule: undo the deletes so far, or remove "
+        "their versions for good with bin/fs purge, or give the servers more memory"
+    )
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
     ALLOWANCE_USED_UP = (
@@ -343,7 +347,7 @@ LEASE_LOST: Final = Invalid(Reason.LEASE_LOST)
 LOCKED: Final = Invalid(Reason.LOCKED)
 STAGING_LOST: Final = NotApplied(Reason.STAGING_LOST)
 MEMORY_SHORTAGES: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
-SHORTAGES: Final = (*MEMORY_SHORTAGES, Reason.DISK_FULL, Reason.ALLOWANCE_USED_UP)
+SHORTAGES: Final = (*MEMORY_SHORTAGES, Reason.KEPT_MEMORY_FULL, Reason.DISK_FULL, Reason.ALLOWANCE_USED_UP)
 """The reasons for which a cluster refuses to grow, but still accepts deletes."""
 OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)

@@ -48,6 +48,7 @@ _ERROR_NUMBERS: Final = {
     Reason.DISK_FULL: errno.ENOSPC,
     Reason.DISK_EXHAUSTED: errno.ENOSPC,
     Reason.ALLOWANCE_USED_UP: errno.ENOSPC,
+    Reason.KEPT_MEMORY_FULL: errno.ENOSPC,
     Reason.MEMORY_FULL: errno.ENOSPC,
     Reason.MEMORY_FULL_ELSEWHERE: errno.ENOSPC,
     Reason.TOO_MANY_FILES: errno.EXDEV,

@@ -43,6 +43,7 @@ from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import ChangeBatch, QueryBatch, confirmation
 from fileserver.server.service.scheduler import Scheduler, processor_us
 from fileserver.server.service.service import Service
+from fileserver.server.service.write_pacer import WritePacer
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.threads import run_in_thread
@@ -72,6 +73,7 @@ class AloneBackend:
         self.session: Final = 1
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
+        self.pacer: Final = WritePacer()
         self._max_file_bytes: Final = max_file_bytes
         self._now_us: Final = now_us
         self._wake: Final = wake
@@ -210,6 +212,10 @@ class AloneBackend:
     def has_memory_for_recovery(self) -> bool:
         """See Backend."""
         return self.memory.has_room_for_recovery
+
+    def refuses_kept_deletes(self) -> bool:
+        """Return False, since no file is on disk."""
+        return False
 
     def upgrade_needed(self, proposal: Proposal) -> Error | None:
         """Return an error if a proposal needs the open cluster version, and this server hasn't opted in."""

@@ -40,6 +40,7 @@ from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.quiet_snapshots import snapshot_when_quiet
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
+from fileserver.server.resources.small_sealing import SmallSealing
 from fileserver.server.service.queries.reader import Admit
 from fileserver.store.store import Store
 from raftnode.containment import keep_running
@@ -184,6 +185,7 @@ async def open_member(
         protections.keep_saved,
         *renewing,
     )
+    sealing = sealing_job_for(store, node, blobs, runtime, options.memory_bytes)
     tasks: Tasks = (
         *(partial(keep_running, chore, trio.sleep) for chore in chores),
         *blobs.tasks(),
@@ -191,7 +193,9 @@ async def open_member(
         partial(snapshot_when_quiet, store, node.count_uncovered_changes, node.request_snapshot, runtime.sleep),
         Eraser(store, node, storage, runtime, _log_event).run,
         *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
-        *sealing_job_for(store, node, blobs, runtime, options.memory_bytes).tasks(),
+        *sealing.tasks(),
+        backend.headroom.run,
+        SmallSealing(store, sealing, backend.headroom, runtime.sleep, options.memory_bytes).run,
         *admitting,
     )
     return Member(

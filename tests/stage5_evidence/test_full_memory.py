@@ -17,6 +17,7 @@ from tests.support.full_machines import (
     numbered,
     report,
     try_fs_on,
+    write_until_refused,
 )
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS
@@ -60,6 +61,18 @@ def take_snapshot(site, machine):
         admin.delete("secret")
         admin.purge("secret")
     until(lambda: machine.status()["first_index"] > before_index + 1, 2 * PATIENCE_SECONDS)
+
+
+def take_snapshot_and_restart(site, machine):
+    """Return the memory of the content that has moved to disk."""
+    with site.admin(machine) as admin:
+        admin.write("secret", b"text")
+    take_snapshot(site, machine)
+    machine.kill()
+    machine.start()
+    until(lambda: accepts_writes(site, machine), PATIENCE_SECONDS)
+    with site.admin(machine) as admin:
+        admin.delete("note")
 
 
 def delete_a_fifth(site, machine):
@@ -198,20 +211,57 @@ def test_a_smaller_history_ends_a_refusal_that_the_history_has_caused():
         report("a smaller history", machine)
 
 
-@pytest.mark.parametrize(
-    ("memory_mib", "size_bytes", "files_min"),
-    [(512, 4096, 25_000), (512, 1024, 80_000), (1024, 4096, 105_000), (1024, 1024, 340_000)],
-)
-def test_a_machine_holds_as_many_files_as_the_manual_says(memory_mib, size_bytes, files_min):
+@pytest.mark.parametrize(("memory_mib", "files_min"), [(512, 25_000), (1024, 105_000)])
+def test_a_machine_holds_as_many_files_in_memory_as_the_manual_says(memory_mib, files_min):
     with small_cluster(memory_bytes=memory_mib * MIB) as site:
         (machine,) = site.machines
         hold_memory(machine, SYSTEM_BYTES)
         PublicBucket(site)  # Starts the gateway.
-        written = fill(site, machine, numbered("docs"), size_bytes)
-        report(f"{written:,} files of {size_bytes:,} bytes in {memory_mib} MiB", machine)
+        written = fill(site, machine, numbered("docs"), 4096)
+        report(f"{written:,} files in {memory_mib} MiB", machine)
         assert written >= files_min
 
         use = machine.status()["memory_use"]
         assert sum(use.values()) == pytest.approx(machine.used_bytes(), abs=16 * MIB)
         assert use["other_programs_bytes"] == pytest.approx(SYSTEM_BYTES, abs=16 * MIB)
-        assert written * size_bytes < use["files_bytes"] < written * (size_bytes + 1024)
+        assert written * 4096 < use["files_bytes"] < written * (4096 + 1024)
+
+
+def test_an_upload_of_more_than_fits_into_memory_is_never_refused_and_its_backup_restores(tmp_path):
+    files = 30_000
+    with small_cluster() as site:
+        (machine,) = site.machines
+        hold_memory(machine, SYSTEM_BYTES + 60 * MIB)
+        assert write_until_refused(site, machine, islice(numbered("docs"), files), 4096) == files
+        report("the upload", machine)
+        assert site.fs(machine, "backup", tmp_path / "backup").returncode == 0
+    with small_cluster() as site:
+        (machine,) = site.machines
+        hold_memory(machine, SYSTEM_BYTES + 60 * MIB)
+        done = site.fs(machine, "restore", tmp_path / "backup")
+        assert done.returncode == 0, done.stderr
+        report("the restore", machine)
+        assert machine.status()["files"] == files
+
+
+def test_deleting_a_versioned_folder_of_sealed_files_stops_in_time_to_be_undone():
+    files = 25_000
+    with small_cluster() as site:
+        (machine,) = site.machines
+        machine.kill()
+        machine.configure(content_memory_bytes=0)
+        machine.start()
+        fs_on(site, machine, "keep", "docs/", "--days", "30")
+        assert write_until_refused(site, machine, islice(numbered("docs"), files), 2048) == files
+        until(lambda: machine.status()["content"]["disk_bytes"] > files * 2047, 300)
+        take_snapshot_and_restart(site, machine)
+        hold_memory(machine, machine.memory_bytes - machine.used_bytes() - 78 * MIB)
+        last_good_version = machine.status()["version"]
+        done = site.fs(machine, "rm", "-r", "docs")
+        report(f"deleting {files - machine.status()['files']:,} files", machine)
+        assert b"too little memory to keep more deleted files" in done.stderr
+        assert 0 < machine.status()["files"] < files
+        done = site.fs(machine, "undo", "docs/", "--since", str(last_good_version + 1))
+        assert done.returncode == 0, done.stderr
+        report("the undo", machine)
+        assert machine.status()["files"] == files

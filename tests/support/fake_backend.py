@@ -18,6 +18,7 @@ from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.service import Service
+from fileserver.server.service.write_pacer import WritePacer
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 
@@ -35,6 +36,8 @@ class ManualBackend:
         self.store: Final = Store()
         self.store.upgrade(cluster_version)
         self.answer_times: Final = AnswerTimes()
+        self.pacer: Final = WritePacer()
+        self.takes_kept_deletes = True
         self.wake = wake
         self.now_us = 0
         self.session = SESSION
@@ -103,6 +106,9 @@ class ManualBackend:
 
     def has_memory_for_recovery(self) -> bool:
         return self.takes_recovery
+
+    def refuses_kept_deletes(self) -> bool:
+        return not self.takes_kept_deletes
 
     def allowance_left_bytes(self) -> int:
         return self.allowance_bytes

@@ -22,6 +22,8 @@ _SETTLE_SECONDS: Final = 3
 """Long enough for a server to give back what a burst of writes took."""
 _HOLD: Final = "import sys; held = b'x' * int(sys.argv[1]); print(flush=True); sys.stdin.read()"
 _INTERPRETER_BYTES: Final = 3 * MIB
+_AS_DIGITS: Final = bytes(ord("0") + byte % 10 for byte in range(256))
+"""A small file of digits is never sealed, so it fills the memory ten times as fast as other content."""
 
 
 def hold_memory(machine: SmallMachine, size_bytes: int) -> subprocess.Popen[bytes]:
@@ -71,10 +73,12 @@ def _writing(site: Site, machine: SmallMachine) -> Iterator[Callable[[list[tuple
         yield write
 
 
-def write_until_refused(site: Site, machine: SmallMachine, names: Iterable[str], size_bytes: int) -> int:
+def write_until_refused(
+    site: Site, machine: SmallMachine, names: Iterable[str], size_bytes: int, *, is_sealable: bool = True
+) -> int:
     """Write random content until the names run out or memory does. Return the number of accepted writes."""
     noise = Random(0)
-    files = ((name, noise.randbytes(size_bytes)) for name in names)
+    files = ((name, noise.randbytes(size_bytes).translate(None if is_sealable else _AS_DIGITS)) for name in names)
     total = 0
     with _writing(site, machine) as write:
         while batch := list(islice(files, _PIPELINED_WRITES)):
@@ -86,9 +90,9 @@ def write_until_refused(site: Site, machine: SmallMachine, names: Iterable[str],
 
 
 def fill(site: Site, machine: SmallMachine, names: Iterator[str], size_bytes: int = 4096) -> int:
-    """Write until the refusal outlasts a pause. Return the number of accepted writes."""
+    """Write files that stay in memory until the refusal outlasts a pause. Return the number of accepted writes."""
     total = 0
-    while accepted := write_until_refused(site, machine, names, size_bytes):
+    while accepted := write_until_refused(site, machine, names, size_bytes, is_sealable=False):
         total += accepted
         time.sleep(_SETTLE_SECONDS)
     return total

@@ -18,6 +18,7 @@ from fileserver.lab.simulation.trace import describe_message, describe_request
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.server.backend.differences import REPORT_KIND
+from fileserver.server.resources.headroom import HEADROOM_KIND
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
@@ -401,7 +402,7 @@ def _kind_and_words(data: bytes) -> tuple[str, str]:
     match message:
         case Committed() | DateReport():
             kind = "heartbeats"
-        case ApplicationMessage() if message.kind == REPORT_KIND:
+        case ApplicationMessage() if message.kind in (REPORT_KIND, HEADROOM_KIND):
             kind = "heartbeats"
         case AppendEntries():
             kind = "entries" if message.entries else "heartbeats"

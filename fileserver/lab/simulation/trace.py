@@ -18,6 +18,7 @@ from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.queries import ListFiles, Log, ReadEntry
 from fileserver.server.backend.differences import REPORT_KIND
 from fileserver.server.blobs.messages import BlobAhead, BlobBundle, BlobList, decode
+from fileserver.server.resources.headroom import HEADROOM_KIND
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
@@ -239,6 +240,8 @@ def _(message: ProposalStatus) -> str:
 def _(message: ApplicationMessage) -> str:
     if message.kind == REPORT_KIND:
         return "digests"
+    if message.kind == HEADROOM_KIND:
+        return "memory and disk space"
     about = decode(message)
     if isinstance(about, BlobAhead):
         return f"the first blob of staging {about.staging.number} in session {about.staging.session}"

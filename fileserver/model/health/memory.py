@@ -21,7 +21,8 @@ PURGE_VERSIONS: Final = (
     "another machine, or add memory."
 )
 _DELETE_FILES: Final = (
-    "Delete files, above all small ones. Under a retention rule, that frees their memory only once you purge them too."
+    "Delete files: their number matters more than their size. "
+    "Under a retention rule, that frees their memory only once you purge them too."
 )
 _SHRINK_HISTORY: Final = (
     "Lower history_bytes in cluster.json and restart the server, which forgets the oldest changes, so first undo any "

@@ -82,8 +82,8 @@ _SPARE_SHARE: Final = 1 / 32
 _SPARE_BYTES: Final = 32 * _MIB
 """What to free beyond the missing reserve, for the changes that are waiting and the log's next segments."""
 _FREE_INODES: Final = (
-    "Each file or kept version above 4 KiB takes an inode. Delete some that you will never need again, and purge them "
-    "if a retention rule keeps them. Or move the server to a file system with more inodes, such as XFS. "
+    "Each file or kept version of 1 KiB or more can take an inode. Delete some that you will never need again, and "
+    "purge them if a retention rule keeps them. Or move the server to a file system with more inodes, such as XFS. "
     "`du --inodes -x` on that machine shows what uses them."
 )
 _MAKE_ROOM: Final = (
@@ -180,6 +180,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
     finders = (
         _serving,
         _room,
+        _room_for_small_files,
         _memory,
         _growth,
         _content,
@@ -260,6 +261,16 @@ def _room(status: ServerStatus, server: str) -> _Found:
     elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
         left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
         yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _how_to_free_space(status)
+
+
+def _room_for_small_files(status: ServerStatus, server: str) -> _Found:
+    if status.no_room_for_small_files and not status.disk_full:
+        message = f"small files stay in memory, because the disk of {server} has too little space or too few inodes"
+        advice = (
+            "They move to disk while a quarter of its inodes is free, and a quarter of its space or 4 GiB. "
+            "See `df -h` and `df -i` on that machine. Enlarge the disk, or give the servers more memory."
+        )
+        yield "disk_nearly_full", message, advice
 
 
 def _memory(status: ServerStatus, server: str) -> _Found:

@@ -224,6 +224,8 @@ class ServerStatus(_JsonObject):
     allowance_used_up: bool = False
     """Whether full disks refuse deletes under a retention rule, and new idempotency keys."""
     memory_full: bool = False
+    no_room_for_small_files: bool = False
+    """Whether small files stay in memory although it is short, because this disk has too little space or inodes."""
     failure: str | None = None
     users: int | None = None
     open_to_anyone: bool = False

@@ -37,6 +37,7 @@ from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.directory_survey import DirectorySurvey
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.growth_watch import GrowthWatch
+from fileserver.server.resources.headroom import Headroom
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.sealing import sealing_begins_bytes
 from fileserver.server.resources.store_totals import read_totals
@@ -44,6 +45,7 @@ from fileserver.server.service import kept_deletes
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
+from fileserver.server.service.write_pacer import WritePacer
 from fileserver.store.meter import UNCONFIRMED_BYTES_MAX
 from fileserver.store.store import Store
 from raftnode.node.node import Node
@@ -94,7 +96,9 @@ class ClusterBackend:
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
         self.disk: Final = DiskUsage()
-        self.growth: Final = GrowthWatch(store)
+        self.growth: Final = GrowthWatch(store, lambda: self.disk.spare_small_blobs > 0)
+        self.pacer: Final = WritePacer()
+        self.headroom: Final = Headroom(store, node, blobs, self.memory, self.disk, self.pacer, runtime)
         self.survey: Final = DirectorySurvey()
         self.comparison: Final = Comparison(store, blobs, node, runtime)
         self.digest_exchange: Final = DigestExchange(store, node, runtime)
@@ -118,7 +122,8 @@ class ClusterBackend:
         self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
         unsealed_bytes_max = sealing_begins_bytes(node, blobs.options.memory_bytes)
-        node.measure_state_with(partial(read_totals, store, blobs.writer, unsealed_bytes_max), store.count_changes)
+        totals = partial(read_totals, store, blobs.writer, self.headroom, unsealed_bytes_max)
+        node.measure_state_with(totals, store.count_changes)
 
     # For the owner
 
@@ -298,6 +303,10 @@ class ClusterBackend:
         """See Backend."""
         return self.memory.has_room_for_recovery and self._node.disk_space.others_take_recovery
 
+    def refuses_kept_deletes(self) -> bool:
+        """See Backend."""
+        return self.memory.refuses_kept_deletes(self.store.kept.tombstones) or self.headroom.others_refuse_kept_deletes
+
     def allowance_left_bytes(self) -> int:
         """See Backend."""
         disk_space = self._node.disk_space
@@ -370,6 +379,7 @@ class ClusterBackend:
         status = ServerStatus(
             **most.json,
             growing_rules=[*self.growth.forecasts],
+            no_room_for_small_files=self.headroom.lacks_disk_space,
             checkpoint=self.comparison.status(),
             certificates=self._certificates(),
             duplicates=self._duplicates(),

@@ -15,7 +15,7 @@ from fileserver.model.admin import NOT_RELAYED, AdminRequest, Join, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Aborted, AddToCounter, Check, Command, Proposal, Result
-from fileserver.model.content.contents import PIECE_BYTES, size_of
+from fileserver.model.content.contents import PIECE_BYTES, is_small, size_of
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Busy, Denied, Error, Reason, WatchTooSlow, invalid
 from fileserver.model.queries import (
     FindVersion,
@@ -532,7 +532,9 @@ class LineConversation(Conversation[Request]):
 
     def _is_small(self, query: ReadRange) -> bool:
         file = self._service.store.table.get(query.name) if query.version is None else None
-        return file is not None and type(file.content) is bytes and len(file.attributes) <= FEW_ATTRIBUTES
+        if file is None or len(file.attributes) > FEW_ATTRIBUTES:
+            return False
+        return type(file.content) is bytes or is_small(file.content)
 
     def _answer_query(self, query: Query | AdminRequest) -> Reply | None:
         if type(query) is not ReadRange:  # The most frequent one needs no further tests.

@@ -65,6 +65,7 @@ STATUS_HELP: Final = {
     "disk_wait_seconds": "How long the current flush of the log or of content has been pending; 0 if there is none.",
     "read_only": "1 if the cluster refuses changes because disks are full.",
     "memory_full": "1 if this server has too little memory for further changes.",
+    "no_room_for_small_files": "1 if small files can't leave the memory, because this server's disk is too full.",
     "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",
     "members_index": "The log entry with the last change of members; 0 if there was none.",
     "members_restricted": "1 if only the operator may create join tokens and change the members.",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import sys
 from collections.abc import Sized
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +21,11 @@ _DEFAULT_ROOT_SHARE: Final = 0.06
 _INTERNAL_SHARE: Final = 0.03
 _INTERNAL_BYTES_MAX: Final = 16 << 20
 """ext4 also withholds 2% for itself, up to this much."""
+_UNTOUCHED_SHARE: Final = 1 / 4
+_UNTOUCHED_BYTES_MAX: Final = 4 << 30
+_UNTOUCHED_INODES_MAX: Final = 1_250_000
+"""Small blobs leave this much to the files that have no other place, to the log, and to other programs."""
+BLOCK_BYTES_MIN: Final = 4096
 
 
 @attrs.define
@@ -34,6 +40,7 @@ class DiskUsage:
     """How much free space was unavailable to ordinary users, when they last had any."""
     inodes: int | None = attrs.field(default=None, init=False)
     """Stays None on a file system without a limit, such as btrfs."""
+    _block_bytes: int = attrs.field(default=BLOCK_BYTES_MIN, init=False)
     _free_inodes_at_look: int = attrs.field(default=0, init=False)
     _blobs_at_look: int = attrs.field(default=0, init=False)
     _blobs: Sized = attrs.field(default=(), init=False)
@@ -44,8 +51,24 @@ class DiskUsage:
         """How many more files fit. A burst of small blobs can use thousands between two looks, so those count too."""
         if self.inodes is None:
             return None
-        new_blobs = max(len(self._blobs) - self._blobs_at_look, 0)  # A blob that is being replaced keeps its inode.
-        return max(self._free_inodes_at_look - new_blobs, 0)
+        return max(self._free_inodes_at_look - self._new_blobs, 0)
+
+    @property
+    def _new_blobs(self) -> int:
+        return max(len(self._blobs) - self._blobs_at_look, 0)  # A blob that is being replaced keeps its inode.
+
+    @property
+    def spare_small_blobs(self) -> int:
+        """How many small files the disk can take, and still have plenty of space and inodes."""
+        if self._directory is None:  # A simulated disk isn't watched.
+            return sys.maxsize // 2
+        if self.size_bytes is None or self.free_bytes is None:
+            return 0
+        spare_bytes = self.free_bytes - min(_UNTOUCHED_SHARE * self.size_bytes, _UNTOUCHED_BYTES_MAX)
+        blobs = spare_bytes / (BLOCK_BYTES_MIN + self._block_bytes)  # The footer can begin another block.
+        if self.inodes is not None:
+            blobs = min(blobs, self._free_inodes_at_look - min(_UNTOUCHED_SHARE * self.inodes, _UNTOUCHED_INODES_MAX))
+        return max(int(blobs) - self._new_blobs, 0)
 
     async def watch(self, directory: Path, blobs: Sized = ()) -> None:
         """Look regularly until cancelled, in a thread: a disk that hangs mustn't stop the server's event loop."""
@@ -72,6 +95,7 @@ class DiskUsage:
             self.size_bytes, _, self.free_bytes = shutil.disk_usage(self._directory)
             found = os.statvfs(self._directory)
             self.root_deficit_bytes = self._measure_root_deficit(found)
+            self._block_bytes = max(found.f_frsize, BLOCK_BYTES_MIN)
             self._blobs_at_look = len(self._blobs)
             self._free_inodes_at_look = found.f_favail
             is_limited = found.f_files > 0 and 0 <= found.f_favail <= found.f_files

@@ -11,7 +11,7 @@ Nothing here is replicated or saved, so a restarted server has to observe the gr
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from heapq import nlargest
 from itertools import pairwise
 from math import inf
@@ -24,8 +24,9 @@ from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.health.status import RuleGrowth
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.names import path_of
+from fileserver.model.versions import SMALL_FILES_SEALED_SINCE
 from fileserver.server.resources.memory_use import BLOB_BYTES, ROW_BYTES
-from fileserver.store.content.medium import LOOSE_BYTES_MAX
+from fileserver.store.content.medium import LOOSE_BYTES_MAX, SEALED_BYTES_MIN
 from fileserver.store.store import Store
 from raftnode.eventloop.ticks import sleep_roughly
 
@@ -79,11 +80,12 @@ class _Series:
     total: _Amount
     _samples: dict[_Scale, list[tuple[float, _Amount]]] = attrs.Factory(dict)
 
-    def advance(self, versions: int, content_bytes: int, change: _Totals, now: float) -> None:
+    def advance(self, versions: int, content_bytes: int, change: _Totals, now: float, loose_bytes_max: int) -> None:
         added_versions = versions - self.total.versions
         added_bytes = content_bytes - self.total.content_bytes
         deletions = max(min(change.tombstones, added_versions), 0)
-        memory_bytes = self.total.memory_bytes + _memory_for(added_versions, deletions, added_bytes, change)
+        added_memory_bytes = _memory_for(added_versions, deletions, added_bytes, change, loose_bytes_max)
+        memory_bytes = self.total.memory_bytes + added_memory_bytes
         self.total = _Amount(versions, content_bytes, memory_bytes, self.total.deletions + deletions)
         for scale in _SCALES:
             samples = self._samples.setdefault(scale, [])
@@ -103,12 +105,14 @@ class _Series:
         return _Amount(*(max(min(column), 0) for column in zip(*rates, strict=True)))
 
 
-def _memory_for(versions: float, deletions: float, content_bytes: float, change: _Totals) -> float:
+def _memory_for(
+    versions: float, deletions: float, content_bytes: float, change: _Totals, loose_bytes_max: int
+) -> float:
     """Estimate the memory of the versions that a rule has gained since the last check."""
     if versions <= 0:
         return 0
-    are_small = content_bytes <= versions * LOOSE_BYTES_MAX
-    small_bytes = min(content_bytes, versions * LOOSE_BYTES_MAX)
+    are_small = content_bytes <= versions * loose_bytes_max
+    small_bytes = min(content_bytes, versions * loose_bytes_max)
     if not change.removed_rows:  # Removals would hide how much small content was added.
         small_bytes = min(small_bytes, change.small_bytes)
     elif not are_small:
@@ -123,6 +127,8 @@ class GrowthWatch:
     """Knows the fastest growing rules, as long as `watch` runs."""
 
     _store: Store
+    _can_seal_small: Callable[[], bool] = lambda: True
+    """Whether the disk has room for small versions."""
     forecasts: Sequence[RuleGrowth] = attrs.field(default=(), init=False)
     _series: dict[Name, _Series] = attrs.field(factory=dict, init=False)
     _prefixes: set[Name] = attrs.field(factory=set, init=False)
@@ -151,6 +157,9 @@ class GrowthWatch:
         self._prefixes = set(rules)
         aged = dict(kept.rules.aged_out)
         usages = await self._own_usages(sorted(rules))
+        # Small versions move to disk before they fill the memory.
+        seals_small = store.cluster_version >= SMALL_FILES_SEALED_SINCE and self._can_seal_small()
+        loose_bytes_max = SEALED_BYTES_MIN - 1 if seals_small else LOOSE_BYTES_MAX
         series = {}
         forecasts = []
         for prefix, (versions, content_bytes) in usages.items():
@@ -159,7 +168,7 @@ class GrowthWatch:
             aged_versions, aged_bytes = aged.get(prefix, (0, 0))
             total = versions + aged_versions, content_bytes + aged_bytes
             series[prefix] = self._series.get(prefix) or _Series(_Amount(*total))
-            series[prefix].advance(*total, change, now)
+            series[prefix].advance(*total, change, now, loose_bytes_max)
             forecast = self._forecast(rules[prefix], series[prefix], _Amount(versions, content_bytes))
             if forecast.disk_bytes:
                 forecasts.append(forecast)

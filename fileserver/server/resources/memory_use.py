@@ -72,7 +72,7 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     overhead_bytes += store.clients.estimate_bytes(store.clock_us)
     if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes
-    overhead_bytes += store.sealer.table.objects * BLOB_BYTES
+    overhead_bytes += (store.sealer.table.objects - _kept_blobs(store)) * BLOB_BYTES
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
     # Further parts of medium size are in blobs.
     small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)
@@ -81,8 +81,13 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
 
 def _kept_bytes(store: Store, *, has_disk: bool) -> int:
     kept = store.kept
-    content_bytes = kept.resident_bytes if has_disk else kept.charged_bytes
+    content_bytes = kept.resident_bytes + _kept_blobs(store) * BLOB_BYTES if has_disk else kept.charged_bytes
     return kept.rows * ROW_BYTES + content_bytes
+
+
+def _kept_blobs(store: Store) -> int:
+    """Estimate how many blobs exist as objects for the sake of kept versions, which are never packed."""
+    return min(store.kept.ropes, store.sealer.table.objects)
 
 
 def _history_bytes(store: Store) -> int:

@@ -3,10 +3,11 @@
 The cache of large content takes only what leaves the reserve and a margin free. Other servers on the machine see the
 same free memory, so it grows by a part of that at a time.
 
-Names and small files are always in memory, and every server has the same ones. A server that the kernel kills would
+Names and tiny files are always in memory, and every server has the same ones. A server that the kernel kills would
 need as much memory to start again, and its clients would go on filling the next server. So while any server has little
 memory left, clients of the cluster can only read, delete and touch files. Deletes under a retention rule take memory,
 and so does bringing those files back. So reverts and restores may use most of the reserve, or a mistake would be final.
+And such deletes of files on disk, which take the most, stop while there is still enough left to undo them.
 
 Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
 machine has left, while the files take clearly less than they once did. That is only an estimate, so it holds only as
@@ -41,6 +42,12 @@ from raftnode.eventloop.ticks import sleep_roughly
 RECOVERY_FRACTION: Final = 1 / 4
 """The part of the reserve that a restore or a revert must leave free. Deleting and undeleting a small file takes about
 a KiB, and the command that does it often runs on the same machine."""
+KEPT_DELETES_FRACTION: Final = 1 / 2
+_UNDO_BYTES: Final = 200
+"""Deletes under a rule leave that part of the reserve free, and this much for each deleted file."""
+_EARLY_UNDO_BYTES: Final = 500
+_EARLY_FILES: Final = 20_000
+"""The first files that come back take more, because they stay unpacked, and fill the history."""
 RESUME_FACTOR: Final = 9 / 8
 RESUME_SECONDS: Final = 10
 """A refusal ends once this many reserves are free, or once the reserve itself has been free for this long."""
@@ -142,6 +149,14 @@ class MemoryWatch:
         """Bring `refusal` up to date now. Do nothing unless `watch` has begun and the memory can be measured."""
         with suppress(OSError):
             self._measure()
+
+    def refuses_kept_deletes(self, deleted_files: int) -> bool:
+        """Return whether the rest of the memory is needed to bring back the files that rules have kept."""
+        if self.refusal is None or self.free_bytes is None or self.reserve_bytes is None:
+            return False
+        undo_bytes = deleted_files * _UNDO_BYTES + min(deleted_files, _EARLY_FILES) * _EARLY_UNDO_BYTES
+        needed_bytes = KEPT_DELETES_FRACTION * self.reserve_bytes + undo_bytes
+        return self.free_bytes < min(needed_bytes, self.reserve_bytes)
 
     def use_if_low(self) -> MemoryUse | None:
         """Return what takes the memory; None while there is plenty, or if that can't be measured."""

@@ -13,9 +13,10 @@ from typing import Final
 import attrs
 
 from fileserver.model.access.users import BY_SERVER, Author
-from fileserver.model.commands import Proposal
+from fileserver.model.commands import Delete, Proposal, RemoveDue
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.own_batches import execute_batch
+from fileserver.server.service.kept_deletes import keeps_blobs
 from fileserver.server.service.scheduler import Scheduler
 from fileserver.server.service.service import Service
 from fileserver.store.formats.batches import encode_batch
@@ -42,6 +43,7 @@ class Pruner:
     """False while a new leader replays its log, since a search would hold blobs whose files are already removed."""
     _clock_us: Callable[[], int]
     _date: ClusterDate
+    _refuses_kept_deletes: Callable[[], bool] = lambda: False
 
     async def run(self) -> None:
         """Search whenever something can be due, until cancelled."""
@@ -69,13 +71,23 @@ class Pruner:
             due.date_us = self._date.passed_us()
             if not (found := self._scheduler.take(units)):
                 return is_complete
-            for commands in due.entries([*filter(None, found)]):
+            findings = [*filter(None, found)]
+            if self._refuses_kept_deletes():
+                affordable = [each for each in findings if not self._keeps_blob(each)]
+                is_complete &= len(affordable) == len(findings)
+                findings = affordable
+            for commands in due.entries(findings):
                 proposals = [Proposal((command,), author=_AUTHOR) for command in commands]
                 await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date.read_us()))
                 is_complete &= store.clock_us >= due.clock_us and store.date_us >= due.date_us
-            if not any(found):
+            if not findings:
                 await self._sleep(PAUSE_US)
         return False
+
+    def _keeps_blob(self, finding: RemoveDue) -> bool:
+        """Return whether a finding turns a current file on disk into a kept version, which takes more memory."""
+        file = self._store.lookup(finding.name)
+        return file is not None and file.version == finding.version and keeps_blobs(self._store, [Delete(finding.name)])
 
 
 def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate) -> Pruner:
@@ -86,4 +98,5 @@ def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate
         return node.is_up_to_date_leader and date.is_known
 
     execute = partial(execute_batch, node, runtime)
-    return Pruner(service.store, service.scheduler, execute, runtime.sleep, is_leader, service.clock_us, date)
+    functions = execute, runtime.sleep, is_leader, service.clock_us
+    return Pruner(service.store, service.scheduler, *functions, date, service.refuses_kept_deletes)

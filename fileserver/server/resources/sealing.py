@@ -9,6 +9,8 @@ wasted on content that is overwritten a moment later. So the leader seals:
 
 Sealing gives way to a slow disk, unless clients write faster than it seals. Then it *hurries*: it takes larger steps,
 and its unsaved blobs slow the clients down before their content can fill the memory.
+
+Small files have their own policy (:mod:`fileserver.server.resources.small_sealing`).
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ _RANGES_AT_ONCE: Final = 1000
 _TWINS_MAX: Final = 20_000
 _AUTHOR: Final = Author(b"sealing", BY_SERVER)
 
-_Version: TypeAlias = tuple[Name, int]
+Version: TypeAlias = tuple[Name, int]
 """A name with the id of a kept version, or with `ANY_VERSION` for the current file."""
 
 
@@ -63,7 +65,7 @@ class SealingJob:
     """Returns once a batch has been applied."""
     _load: Callable[[Extent], Awaitable[list[bytes] | None]]
     _sleep: Callable[[int], Awaitable[None]]
-    _may_propose: Callable[[], bool]
+    may_propose: Callable[[], bool]
     _loose_bytes_min: int
     """Sealing begins above this amount."""
     _loose_bytes_max: int
@@ -74,7 +76,7 @@ class SealingJob:
     """Growth up to this amount is sealed only once it rests, so that sealing doesn't slow down its writer."""
     _least_bytes: int = attrs.field(default=0, init=False)
     """The least loose content since this server may seal. It can be plenty after an upgrade, but fits into memory."""
-    _twins: OrderedDict[tuple[int, int], _Version] = attrs.field(factory=OrderedDict, init=False)
+    _twins: OrderedDict[tuple[int, int], Version] = attrs.field(factory=OrderedDict, init=False)
     """The last sealed versions by size and checksum. Copies share their memory, so they have to share a blob too."""
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
@@ -83,7 +85,7 @@ class SealingJob:
 
     @property
     def _is_active(self) -> bool:
-        return self._may_propose() and (self._must_hurry or not self._is_disk_behind())
+        return self.may_propose() and (self._must_hurry or not self._is_disk_behind())
 
     @property
     def _must_hurry(self) -> bool:
@@ -113,10 +115,10 @@ class SealingJob:
             grown_bytes += store.table.small_bytes - seen_bytes
             grown_bytes = min(max(grown_bytes, 0), store.sealable_bytes)
             seen_bytes = store.table.small_bytes
-            if store.sealable_bytes < self._least_bytes or not self._may_propose():
+            if store.sealable_bytes < self._least_bytes or not self.may_propose():
                 self._least_bytes = store.sealable_bytes
             follows_growth = follows_growth or grown_bytes > self._burst_bytes
-            due: list[_Version] = []
+            due: list[Version] = []
             if self._is_due:
                 due += islice(store.kept.sealable.sizes, self._pace * _VERSIONS_AT_ONCE)
                 excess_bytes = store.table.sealable.size_bytes - self._loose_bytes_max
@@ -127,7 +129,7 @@ class SealingJob:
                         wanted_bytes -= size
                         grown_bytes -= size
             if due:
-                await self._seal(due)
+                await self.seal(due)
             else:
                 is_busy = self._is_active and store.version != seen_version
                 seen_version = store.version
@@ -142,9 +144,9 @@ class SealingJob:
             for _ in range(0, len(store.table.sealable.sizes), _VERSIONS_AT_ONCE):
                 if not self._is_due:
                     break
-                await self._seal(self._next_unchanged(last_version))
+                await self.seal(self._next_unchanged(last_version))
 
-    def _next_unchanged(self, last_version: int) -> list[_Version]:
+    def _next_unchanged(self, last_version: int) -> list[Version]:
         table = self._store.table
         due = []
         for name in [*islice(table.sealable.sizes, _VERSIONS_AT_ONCE)]:
@@ -153,13 +155,14 @@ class SealingJob:
                 due.append((name, ANY_VERSION))
         return due
 
-    async def _seal(self, due: Sequence[_Version]) -> None:
+    async def seal(self, due: Sequence[Version]) -> None:
+        """Seal those of some versions that still exist, unless the disk is behind."""
         remaining = iter(due)
         while self._is_active and (commands := self._next_seals(remaining)):
             await self._propose(commands)
         await self._sleep(0)
 
-    def _next_seals(self, due: Iterable[_Version]) -> list[Seal]:
+    def _next_seals(self, due: Iterable[Version]) -> list[Seal]:
         commands = []
         size_bytes = 0
         bytes_max = self._pace * _BYTES_AT_ONCE
@@ -171,7 +174,7 @@ class SealingJob:
                     break
         return commands
 
-    def _twin_of(self, name: Name, holder: File | Row) -> _Version:
+    def _twin_of(self, name: Name, holder: File | Row) -> Version:
         """Return the last version that was sealed with the same content, and take its place."""
         # A weak checksum is enough, because the command compares digests.
         key = holder.size, checksum_of(it for it in pieces_of(holder.content)[:FEW_PIECES] if isinstance(it, bytes))

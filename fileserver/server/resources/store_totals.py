@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.server.blobs.writer import BlobWriter
+from fileserver.server.resources.disk_usage import BLOCK_BYTES_MIN
+from fileserver.server.resources.headroom import Headroom
 from fileserver.store.store import Store
 from fileserver.store.tables.clients import CLIENT_BYTES
 from raftnode.disk_tasks.reserve_sizer import StateTotals
@@ -20,7 +22,7 @@ _SEALED_IN_FLIGHT_MAX: Final = 768
 """How many blobs the sealing job can create before the leader hears of a full disk."""
 
 
-def read_totals(store: Store, writer: BlobWriter, sealing_begins_bytes: int) -> StateTotals:
+def read_totals(store: Store, writer: BlobWriter, headroom: Headroom, sealing_begins_bytes: int) -> StateTotals:
     """Read the totals in constant time. Content counts only while it isn't in a saved blob."""
     table = store.table
     kept = store.kept
@@ -28,13 +30,16 @@ def read_totals(store: Store, writer: BlobWriter, sealing_begins_bytes: int) -> 
     metadata_bytes = table.metadata_bytes + RECORD_BYTES * store.files
     kept_bytes = kept.resident_bytes + kept.name_bytes + RECORD_BYTES * kept.rows
     other_bytes = CLIENT_BYTES * len(store.clients) + store.copies.names_bytes
-    content_bytes = table.resident_bytes + writer.sealed_bytes
+    small_blobs = headroom.blobs_in_flight_max
+    # Files take whole blocks, which can be several times the size of a small blob.
+    rounding_bytes = BLOCK_BYTES_MIN * (writer.sealed_count + small_blobs)
+    content_bytes = table.resident_bytes + writer.sealed_bytes + rounding_bytes
     replaced_bytes = history.replaced.size_bytes + history.lineages.edited_bytes
     # The history's changes share their content with the files and the replaced versions.
     by_content = (metadata_bytes, kept_bytes, other_bytes, content_bytes, replaced_bytes)
     by_history = (metadata_bytes, kept_bytes, other_bytes, history.small_bytes)
 
-    blobs = writer.sealed_count + _SEALED_BY_APPENDS
+    blobs = writer.sealed_count + small_blobs + _SEALED_BY_APPENDS
     if store.sealable_bytes > sealing_begins_bytes // 2:
         blobs += min(len(table.sealable.sizes) + len(kept.sealable.sizes), _SEALED_IN_FLIGHT_MAX)
     return StateTotals(by_content, by_history, attachments=blobs)

@@ -11,6 +11,7 @@ from fileserver.model.content.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Error
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
+from fileserver.server.service.write_pacer import WritePacer
 from fileserver.store.store import Store
 
 ClockCallback: TypeAlias = Callable[[Error | None], None]
@@ -31,6 +32,10 @@ class Backend(Protocol):
     @property
     def answer_times(self) -> AnswerTimes:
         """How long requests have taken."""
+
+    @property
+    def pacer(self) -> WritePacer:
+        """Delays writes of small files while sealing is behind."""
 
     @property
     def session(self) -> int:
@@ -83,6 +88,9 @@ class Backend(Protocol):
 
     def has_memory_for_recovery(self) -> bool:
         """Return whether all servers can take reverts and restores, even if they refuse other changes for memory."""
+
+    def refuses_kept_deletes(self) -> bool:
+        """Return whether a server has too little memory for more kept versions of files on disk."""
 
     def allowance_left_bytes(self) -> int:
         """Return how much the store may grow by changes that add no content, if disks are full or nearly so."""

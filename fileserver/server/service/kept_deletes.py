@@ -1,4 +1,4 @@
-"""Finds out whether the disks can take a delete that leaves kept versions, and so enlarges the store.
+"""Finds out whether the disks and the memory can take a delete that leaves kept versions, and so enlarges the store.
 
 One request can delete thousands of files, so it isn't enough that some of the allowance is left.
 """
@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import Final
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Delete, DeleteAll
-from fileserver.model.content.contents import PIECE_BYTES, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, is_loose, pieces_of
 from fileserver.model.files import File, Name
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.locks import is_unkept_lock
@@ -26,14 +26,27 @@ def outgrows(store: Store, commands: Iterable[Command], limit_bytes: int) -> boo
     if limit_bytes >= KEPT_BYTES_MAX:
         return False
     kept_bytes = 0
+    for name, file in _kept_by(store, commands):
+        kept_bytes += _size_of(name, file)
+        if kept_bytes > limit_bytes:
+            return True
+    return False
+
+
+def keeps_blobs(store: Store, commands: Iterable[Command]) -> bool:
+    """Return whether the deletes among some commands would keep a file that is on disk.
+
+    Such a file takes little memory while it is packed, and several times as much as a kept version.
+    """
+    return bool(store.kept.rules.by_prefix) and not all(is_loose(it.content) for _, it in _kept_by(store, commands))
+
+
+def _kept_by(store: Store, commands: Iterable[Command]) -> Iterator[tuple[Name, File]]:
     for command in commands:
         for name, file in _deleted_by(store, command):
             rule = store.kept.rules.in_force(name)
             if rule is not None and rule.state and not is_unkept_lock(store.kept.index, name, file):
-                kept_bytes += _size_of(name, file)
-                if kept_bytes > limit_bytes:
-                    return True
-    return False
+                yield name, file
 
 
 def _deleted_by(store: Store, command: Command) -> Iterator[tuple[Name, File]]:

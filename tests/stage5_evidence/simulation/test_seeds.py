@@ -1,7 +1,7 @@
 """A sample of runs in which nothing may be wrong; ``bin/simulate --seeds 300`` is the whole of it."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 
 import pytest
@@ -15,6 +15,9 @@ from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.lab.sites import Sites
 from fileserver.model.commands import Result, Seal
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import Content
+from fileserver.store.commands import sealing
 from fileserver.store.formats.batches import Payload
 from tests.stage5_evidence.planted.buggy_server import USUAL
 from tests.support.effort import first
@@ -218,6 +221,20 @@ def test_medium_content_is_sealed_under_every_fault(monkeypatch: pytest.MonkeyPa
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
     assert seals
     assert sum(outcome.faults.values())
+
+
+def test_small_files_are_sealed_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes, sealed_small = [], sealing.sealed_small
+
+    def noting(content: bytes, seal: Callable[[bytes], Extent]) -> Content:
+        sizes.append(len(content))
+        return sealed_small(content, seal)
+
+    monkeypatch.setattr(sealing, "sealed_small", noting)
+    values = {**AS_FOUND, **settings.parse(f"{MEDIUM_CONTENT} faults=kill")}
+    outcome = run(Trial(seed=4, duration_us=10 * SECOND_US, values=values))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+    assert sizes
 
 
 LOCKERS = (

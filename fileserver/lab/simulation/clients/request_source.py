@@ -373,7 +373,8 @@ class RequestSource:
             # A smaller append goes through the log, which then makes the blob.
             content += _noise(size_bytes // 3 if kind is Append and size_bytes % 2 else size_bytes)
         elif load.medium and rng.random() < load.medium:
-            content += _noise(rng.randrange(4000, 9000))
+            size_bytes = rng.randrange(4000, 9000)
+            content += _noise(size_bytes // 3 if size_bytes % 3 == 0 else size_bytes)  # Small files are sealed too.
             content = rng.choice((b"", b"m")) + content  # A number at the beginning stays loose.
         exptime = rng.randint(1, 8) if rng.random() < load.expires else 0
         if kind is Append:

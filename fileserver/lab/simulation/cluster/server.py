@@ -47,10 +47,12 @@ from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.eraser import Eraser
+from fileserver.server.resources.headroom import HEADROOM_KIND
 from fileserver.server.resources.indexer import index_history
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
+from fileserver.server.resources.small_sealing import SmallSealing
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller
@@ -618,7 +620,10 @@ class SimulatedServer:
             tasks.append(compactor.run)
         if load.medium:
             memory_bytes = self.environment.options.blobs.memory_bytes
-            tasks += sealing_job_for(self.store, self.node, self.blobs, self.runtime, memory_bytes).tasks()
+            sealing = sealing_job_for(self.store, self.node, self.blobs, self.runtime, memory_bytes)
+            headroom = self.backend.headroom
+            small = SmallSealing(self.store, sealing, headroom, self.runtime.sleep, memory_bytes, pause_looks=2)
+            tasks += [*sealing.tasks(), headroom.run, small.run]
         exchange_dates = partial(self.backend.date_exchange.run, self._log)
         tasks += [self.backend.watch, exchange_dates, self._run_turns, self._run_ticks, self._leave_when_removed]
         if load.verifiers:
@@ -928,7 +933,7 @@ class SimulatedServer:
         """Check a message, and hand it to the network."""
         environment = self.environment
         decoded = codec.decode(message).message
-        if isinstance(decoded, ApplicationMessage) and decoded.kind != REPORT_KIND:
+        if isinstance(decoded, ApplicationMessage) and decoded.kind not in (REPORT_KIND, HEADROOM_KIND):
             self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
         elif isinstance(decoded, Message):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)

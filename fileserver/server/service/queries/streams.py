@@ -22,7 +22,7 @@ import attrs
 from fileserver.model.access.users import LIST, Rights, is_within
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage, Fingerprints, LostFile, StreamItem
 from fileserver.model.content.blobs import Extent
-from fileserver.model.content.contents import extents_of
+from fileserver.model.content.contents import extents_of, is_small
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
@@ -396,7 +396,7 @@ class Streams:
         yield DumpHead(version, 0, text, dump_format, FIRST_RELEASES[dump_format])
 
     def _dump_at_once(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> list[StreamItem]:
-        """Return a plain dump if it is a single page in memory, and otherwise nothing.
+        """Return a plain dump if it is a single page without large files, and otherwise nothing.
 
         Like a read, it leaves no view open. So slow dumps needn't hold up a `read_all` of a few small files.
         """
@@ -406,7 +406,7 @@ class Streams:
         with closing(self._store.view(prefixes)) as view:
             files = view.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES)
         caller.account.cost += 2 * ITEM_COST * len(files)
-        if len(files) < count or not all(isinstance(file.content, bytes) for _, file in files):
+        if len(files) < count or not all(is_small(file.content) for _, file in files):
             return []
         return [DumpHead(self._store.version, count), FilePage(files, self._backend.clock_us())]
 

@@ -121,6 +121,8 @@ class _Phase(Enum):
 
     RECEIVING = auto()
     """The proposal hasn't arrived yet."""
+    PACED = auto()
+    """The proposal has small files, and waits until others have left the memory."""
     DRAINING = auto()
     """The proposal waits until all pieces have been applied, and all blobs replicated."""
     RECHECKING = auto()
@@ -213,8 +215,15 @@ class Staging:
         self._error = stagings.backend.upgrade_needed(proposal) or self._error
         if self._error is not None:
             self.give_up(self._error)
-        else:
-            self._update()
+            return
+        if stagings.backend.pacer.delays(self._pieces.queue.sizes, self._end_pacing):
+            self._phase = _Phase.PACED
+        self._update()
+
+    def _end_pacing(self) -> None:
+        if self._phase is _Phase.PACED and self._proposal is not None:
+            self._phase = _Phase.DRAINING
+            self.schedule()
 
     def close(self) -> None:
         """Drop the staging. A proposal that is waiting for its result is still executed."""

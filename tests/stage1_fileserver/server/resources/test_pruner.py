@@ -5,11 +5,13 @@ from types import SimpleNamespace, coroutine
 
 import pytest
 
-from fileserver.model.commands import SetRule
+from fileserver.model.commands import ANY_VERSION, Seal, SetRule
 from fileserver.model.keeping.kept import DAY_US, RuleState
+from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.server.resources.pruner import LOOK_US, Pruner
 from fileserver.server.service.scheduler import Scheduler
 from tests.support.store.commands import SECOND_US, new_store, propose, run, write
+from tests.support.store.retention import lifecycle
 
 TODAY_US = 20_000 * DAY_US
 
@@ -24,12 +26,13 @@ class Leader:
 
     def __init__(self):
         self.store, self.clock_us, self.is_leader, self.lag_us = new_store(), 0, True, 0
+        self.lacks_memory = False
         rule = propose(SetRule(b"s/", int(RuleState.KEEPING), 100 * SECOND_US, 0))
         run(self.store, rule, write(b"s/a"), write(b"s/a"), date_us=TODAY_US)
         date = SimpleNamespace(passed_us=lambda: TODAY_US, read_us=lambda: TODAY_US + self.clock_us)
         scheduler = Scheduler(lambda: 0, lambda: None, lambda: False)
         functions = self.execute, sleep, lambda: self.is_leader, lambda: self.clock_us
-        self.task = Pruner(self.store, scheduler, *functions, date).run()
+        self.task = Pruner(self.store, scheduler, *functions, date, lambda: self.lacks_memory).run()
 
     async def execute(self, batch):
         self.store.apply(self.clock_us - self.lag_us, 1, BytesIO(batch))
@@ -70,3 +73,15 @@ def test_a_removal_that_the_store_finds_too_early_is_repeated(leader):
     assert leader.store.kept.versions == 1
     leader.searches_until(107)
     assert leader.store.kept.versions == 0
+
+
+def test_a_lifecycle_rule_expires_files_on_disk_only_while_there_is_memory_for_their_versions(leader):
+    store = leader.store
+    files = write(b"s/sealed", b"x" * 2000), propose(Seal(b"s/sealed", ANY_VERSION))
+    run(store, *files, lifecycle(LifecycleRule("all", date_us=TODAY_US)), date_us=TODAY_US)
+    leader.lacks_memory = True
+    leader.searches_until(5)
+    assert [*store.table.files] == [b"s/sealed"]
+    leader.lacks_memory = False
+    leader.searches_until(8)
+    assert not store.files

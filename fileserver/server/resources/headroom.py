@@ -1,0 +1,233 @@
+"""Tells whether small files have to leave the memory, and how many of them the disks can take.
+
+Theory of operation
+    Every server applies a `Seal`, so the one with the least memory decides whether small files are sealed, and the one
+    with the least disk space decides how many. While any server is short of memory, all members send each other
+    reports. Other clusters send nothing.
+
+    Blobs are numbered by the log. So a report says up to which number its sender can afford them, and that stays true
+    however late it arrives. One limit protects the disk's space and inodes. The other keeps the queue of unsaved blobs
+    so short that the log never waits for it, which would delay the renewals of locks. Clients that write small files
+    faster than that wait instead (:mod:`fileserver.server.service.write_pacer`).
+"""
+
+from __future__ import annotations
+
+from enum import IntFlag
+from struct import Struct
+from typing import Final, NamedTuple
+
+import attrs
+
+from fileserver.model.versions import SMALL_FILES_SEALED_SINCE
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.condition import Condition
+from fileserver.server.resources.disk_usage import DiskUsage
+from fileserver.server.resources.memory_use import resident_bytes
+from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.resources.sealing import IDLE_LOOK_US, LOOK_US
+from fileserver.server.service.write_pacer import WritePacer
+from fileserver.store.content.medium import SEALED_BYTES_MIN
+from fileserver.store.store import Store
+from raftnode.attachments import ApplicationMessage
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime
+
+HEADROOM_KIND: Final = 57
+UNSAVED_BLOBS_MAX: Final = 512
+"""Their bytes are far below `BlobOptions.unsaved_bytes_max`, at which the log slows down."""
+_REPORT_LIFETIME_US: Final = 3_000_000
+_LOOSE_SHARE: Final = 3 / 4
+"""Of ``content_memory_bytes``, which leaves some for the cache. And of the spare memory, which the store exceeds once
+it has taken 43% of what it could."""
+_STORE_BYTES_MIN: Final = 48 << 20
+"""A smaller store isn't why memory is short."""
+_REPORT: Final = Struct("<BQQQ")
+
+
+class Flag(IntFlag):
+    """What a server says about itself."""
+
+    CROWDED = 1
+    """Its small files take too much memory."""
+    PRESSED = 2
+    """It is crowded, and would soon refuse changes if the store grew."""
+    REFUSES_KEPT_DELETES = 4
+    """It needs the rest of its memory to undo deletes."""
+    HAS_COLD_FILES = 8
+    """It leads, and has found small files to seal."""
+    SEALS = 16
+    """It has, and all disks have space for them."""
+
+
+_NO_FLAGS: Final = Flag(0)
+_SHORTAGES: Final = Flag.CROWDED | Flag.REFUSES_KEPT_DELETES
+
+
+class _Report(NamedTuple):
+    flags: int
+    next_number: int
+    """The number of the next blob that the sender creates."""
+    spare_blobs: int
+    unsaved_blobs: int
+
+    @property
+    def room_limit(self) -> int:
+        return self.next_number + self.spare_blobs
+
+    @property
+    def pace_limit(self) -> int:
+        return self.next_number + UNSAVED_BLOBS_MAX - self.unsaved_blobs
+
+
+def is_crowded(store_bytes: int, spare_bytes: int) -> bool:
+    """Return whether a store takes too much memory, given what is free beside the reserve."""
+    return store_bytes > max(_LOOSE_SHARE * spare_bytes, _STORE_BYTES_MIN)
+
+
+@attrs.define(eq=False)
+class Headroom:
+    """Knows the memory and the disks of all members, as long as `run` runs."""
+
+    _store: Store
+    _node: Node
+    _blobs: BlobStore
+    _memory: MemoryWatch
+    _disk: DiskUsage
+    _pacer: WritePacer
+    _runtime: Runtime
+    has_cold_files: bool = attrs.field(default=False, init=False)
+    """The sweep sets this while it is sealing, or waiting to."""
+    _flags: Flag = attrs.field(default=_NO_FLAGS, init=False)
+    """Those of all members together, at the last look."""
+    _reports: dict[int, _Report] = attrs.field(factory=dict, init=False)
+    _heard_us: dict[int, int] = attrs.field(factory=dict, init=False)
+    _looked: Condition = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._looked = Condition(self._runtime)
+        self._node.receivers[HEADROOM_KIND] = self._receive
+
+    async def run(self) -> None:
+        """Look and report until cancelled."""
+        seen_version = 0
+        while True:
+            is_busy = self._store.version != seen_version or Flag.SEALS in self._flags
+            seen_version = self._store.version
+            await self._runtime.sleep(LOOK_US if is_busy else IDLE_LOOK_US)
+            # A server that is being refilled has no cluster version yet, and the leader waits for its report too.
+            if self._reports or self._store.cluster_version >= SMALL_FILES_SEALED_SINCE:
+                self._look()
+
+    def _look(self) -> None:
+        own = self._own_report(self._own_flags())
+        self._flags = Flag(own.flags) | self._flags_of_others()
+        members = self._node.raft.configuration.members
+        if self._flags & _SHORTAGES:
+            message = ApplicationMessage(HEADROOM_KIND, (_REPORT.pack(*own),))
+            for server_id in sorted(members - {self._node.raft.server_id}):
+                self._node.send(server_id, message)
+            self._looked.notify_all()
+        must_pace = Flag.SEALS in self._flags and Flag.PRESSED in self._flags
+        self._pacer.update(self._runtime.now_us(), own.next_number, len(members), is_active=must_pace)
+
+    def _receive(self, sender: int, message: ApplicationMessage) -> None:
+        if message.strings and len(message.strings[0]) >= _REPORT.size:
+            self._reports[sender] = _Report(*_REPORT.unpack_from(message.strings[0]))
+            self._heard_us[sender] = self._runtime.now_us()
+
+    def _reports_of_members(self) -> dict[int, _Report]:
+        members = self._node.raft.configuration.members
+        return {server_id: report for server_id, report in self._reports.items() if server_id in members}
+
+    def _is_recent(self, server_id: int) -> bool:
+        heard_us = self._heard_us.get(server_id)
+        return heard_us is not None and self._runtime.now_us() < heard_us + _REPORT_LIFETIME_US
+
+    def _flags_of_others(self) -> Flag:
+        flags = _NO_FLAGS
+        for server_id, report in self._reports_of_members().items():
+            if self._is_recent(server_id):
+                flags |= report.flags
+        return flags
+
+    # This server
+
+    def _own_flags(self) -> Flag:
+        flags = self._memory_flags()
+        if self._memory.refuses_kept_deletes(self._store.kept.tombstones):
+            flags |= Flag.REFUSES_KEPT_DELETES
+        if self.has_cold_files:
+            flags |= Flag.HAS_COLD_FILES
+            if self._blobs_with_room() > 0:
+                flags |= Flag.SEALS
+        return flags
+
+    def _memory_flags(self) -> Flag:
+        memory = self._memory
+        if memory.free_bytes is not None and memory.reserve_bytes is not None:
+            spare_bytes = memory.free_bytes - memory.reserve_bytes
+            if is_crowded(resident_bytes(self._store, has_disk=True), spare_bytes):
+                return Flag.CROWDED | Flag.PRESSED if spare_bytes < memory.reserve_bytes else Flag.CROWDED
+        exceeds_setting = self._store.loose_bytes > _LOOSE_SHARE * self._blobs.options.memory_bytes
+        return Flag.CROWDED if exceeds_setting else _NO_FLAGS
+
+    def _own_report(self, flags: Flag = _NO_FLAGS) -> _Report:
+        return _Report(flags, self._store.sealer.next_number, self._spare_blobs(), len(self._blobs.states.unsaved))
+
+    def _spare_blobs(self) -> int:
+        if self._node.disk_space.is_full:
+            return 0
+        states = self._blobs.states
+        return max(self._disk.spare_small_blobs - len(states.unsaved) - len(states.expected), 0)
+
+    @property
+    def lacks_disk_space(self) -> bool:
+        """Whether this server's disk is why small files stay in memory."""
+        return Flag.HAS_COLD_FILES in self._flags and not self._spare_blobs()
+
+    @property
+    def blobs_in_flight_max(self) -> int:
+        """How many small blobs the log may bring before the leader hears that this disk is full."""
+        if Flag.SEALS not in self._flags:
+            return 0
+        queue_room = max(UNSAVED_BLOBS_MAX - len(self._blobs.states.unsaved), 0)
+        return min(queue_room, self._spare_blobs(), self._store.loose_bytes // SEALED_BYTES_MIN)
+
+    # The cluster
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether small files take too much of any member's memory."""
+        return Flag.CROWDED in self._flags
+
+    async def until_crowded(self) -> None:
+        """Wait until they do."""
+        await self._looked.wait_for(lambda: self.is_crowded)
+
+    @property
+    def others_refuse_kept_deletes(self) -> bool:
+        """Whether another member needs the rest of its memory to undo deletes."""
+        return Flag.REFUSES_KEPT_DELETES in self._flags_of_others()
+
+    def allowed_blobs(self, wanted: int) -> int:
+        """Return how many of some small files the leader may seal now. It waits for slow disks to take them all."""
+        return max(min(wanted, self._blobs_with_room()), 0) if wanted <= self._blobs_at_pace() else 0
+
+    def _blobs_with_room(self) -> int:
+        """Count the blobs that fit on every disk. A member that is down will have to save them too."""
+        if not all(map(self._is_recent, self._node.raft.answering)):
+            return 0
+        reports = self._own_report(), *self._reports_of_members().values()
+        return min(report.room_limit for report in reports) - self._store.sealer.next_number
+
+    def _blobs_at_pace(self) -> int:
+        """Count the blobs that keep the queues of this server and of a majority short. Only they hold up commits."""
+        raft = self._node.raft
+        own = self._own_report()
+        reports = self._reports_of_members() | {raft.server_id: own}
+        fastest_first = sorted(reports, key=lambda server_id: -reports[server_id].pace_limit)
+        for count, server_id in enumerate(fastest_first, 1):
+            if raft.configuration.is_quorum({*fastest_first[:count]}):
+                return min(reports[server_id].pace_limit, own.pace_limit) - own.next_number
+        return 0

@@ -1,0 +1,66 @@
+"""When small files have to leave the memory, and how many a disk takes."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+import trio
+
+from fileserver.host.process.free_memory import Memory
+from fileserver.server.resources.disk_usage import DiskUsage
+from fileserver.server.resources.headroom import is_crowded
+from fileserver.server.resources.memory_watch import MemoryWatch
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize("usable_mib", [130, 330, 1300, 23_000])
+def test_a_store_is_crowded_between_a_third_and_half_of_what_fits(usable_mib: int) -> None:
+    usable_bytes = usable_mib * MIB
+    assert not is_crowded(usable_bytes // 3, usable_bytes * 2 // 3)
+    assert is_crowded(usable_bytes // 2, usable_bytes // 2)
+
+
+def test_a_small_store_is_not_blamed_for_other_programs() -> None:
+    assert not is_crowded(40 * MIB, -MIB)
+
+
+@pytest.mark.parametrize(
+    ("block_bytes", "free_mib", "inodes", "free_inodes", "spare"),
+    [
+        (4096, 356, 1_000_000, 1_000_000, 12_800),
+        (65_536, 324, 1_000_000, 1_000_000, 1024),
+        (4096, 256, 1_000_000, 1_000_000, 0),
+        (4096, 1000, 2000, 600, 100),
+        (4096, 1000, 2000, 400, 0),
+        (4096, 356, 0, 0, 12_800),
+        (4096, 356, 5000, -1, 12_800),
+    ],
+    ids=["whole blocks", "large blocks", "little space", "few inodes", "too few inodes", "btrfs", "CephFS"],
+)
+async def test_a_quarter_of_a_disk_stays_free(
+    monkeypatch: pytest.MonkeyPatch, block_bytes: int, free_mib: int, inodes: int, free_inodes: int, spare: int
+) -> None:
+    blocks, free_blocks = 1024 * MIB // block_bytes, free_mib * MIB // block_bytes
+    figures = block_bytes, block_bytes, blocks, free_blocks, free_blocks, inodes, free_inodes, free_inodes, 0, 255
+    monkeypatch.setattr(os, "statvfs", lambda _path: os.statvfs_result(figures))
+    disk, blobs = DiskUsage(), []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(disk.watch, Path(), blobs)
+        await trio.lowlevel.checkpoint()
+        await trio.lowlevel.checkpoint()
+        disk.refresh()
+        nursery.cancel_scope.cancel()
+    assert disk.spare_small_blobs == spare
+
+
+def test_the_more_is_deleted_the_more_memory_is_left_for_undoing_it() -> None:
+    watch = MemoryWatch()
+    watch.update(Memory(total_bytes=512 * MIB, free_bytes=200 * MIB), 100 * MIB)
+    assert not watch.refuses_kept_deletes(10_000_000)
+    watch.update(Memory(total_bytes=512 * MIB, free_bytes=80 * MIB), 200 * MIB)
+    assert not watch.refuses_kept_deletes(0)
+    assert watch.refuses_kept_deletes(100_000)
+    assert watch.has_room_for_recovery
