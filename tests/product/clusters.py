@@ -31,7 +31,6 @@ PATIENCE_SECONDS = int(os.environ.get("PRODUCT_PATIENCE", "90"))
 """Only a failure waits this long."""
 SETTINGS = {
     "max_file_bytes": MAX_FILE_BYTES,
-    "content_memory_bytes": 50_000,
     "snapshot_log_bytes": 1 << 20,
     "election_timeout_ms": [1000, 1500],
     "heartbeat_ms": 200,
@@ -39,9 +38,16 @@ SETTINGS = {
     "allow_stop": True,
     "encrypted_disks": True,
 }
+CONTENT_MEMORY_BYTES = {"main": 2000, "other": 50_000}
+"""The main cluster seals small files too. The other one has a cache."""
 HISTORY_BYTES = {"main": 20_000, "other": 300_000}
 """A few steps overflow the main cluster's history. The other cluster's has room for a large file."""
 Value = TypeVar("Value")
+
+
+def settings_of(cluster: str) -> dict[str, object]:
+    """Return the keys of cluster.json for the cluster with this name."""
+    return SETTINGS | {"history_bytes": HISTORY_BYTES[cluster], "content_memory_bytes": CONTENT_MEMORY_BYTES[cluster]}
 
 
 def eventually(look: Callable[[], Value], complaint: str, seconds: float = PATIENCE_SECONDS) -> Value:
@@ -286,7 +292,7 @@ def _start_first_server(cluster: DeployedCluster, keeps_authority: bool) -> str:
     for name in ("ca.pem", "ca.key"):
         ours, theirs = cluster.directory / name, first.directory / name
         shutil.copy(*((ours, theirs) if keeps_authority else (theirs, ours)))
-    first.configure(**SETTINGS, history_bytes=HISTORY_BYTES[cluster.name])
+    first.configure(**settings_of(cluster.name))
     first.launch()
     return join_token
 

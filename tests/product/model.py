@@ -30,8 +30,8 @@ LOOKALIKES = ("a/c d", "a/c%20d")
 SUBFOLDERS = ("a/", "z/", "a/d/")
 FOLDERS = ("a/", "", *SUBFOLDERS)
 MAX_FILE_BYTES = 160_000
-SIZES = (9, 9, 9, 0, 5000, 140_000, MAX_FILE_BYTES)
-"""Small, medium and large files take different paths through the servers."""
+SIZES = (9, 9, 2000, 0, 5000, 140_000, MAX_FILE_BYTES)
+"""Tiny, small, medium and large files take different paths through the servers."""
 DAY_SECONDS = 86_400
 """The TTL of files and leases that mustn't expire during an example."""
 PARTLY_DONE = 5

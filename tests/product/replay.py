@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.product.clusters import HISTORY_BYTES, PATIENCE_SECONDS, SETTINGS, Login, Machine
+from tests.product.clusters import PATIENCE_SECONDS, Login, Machine, settings_of
 from tests.product.limits import shift_clocks
 from tests.product.steps.backups import flip_last_byte
 from tests.product.ways import METHODS_WITH_CONTENT, REFUSALS, WAYS, Gateway, Http, as_path
@@ -67,7 +67,7 @@ def main() -> None:
         case ["shift-clocks", file, wall_seconds, monotonic_seconds]:
             shift_clocks(Path(file), int(wall_seconds), int(monotonic_seconds))
         case ["configure", cluster]:
-            Machine(Path(cluster, "1"), 0).configure(**SETTINGS, history_bytes=HISTORY_BYTES[cluster])
+            Machine(Path(cluster, "1"), 0).configure(**settings_of(cluster))
         case ["list-all-servers", directory]:
             machines = [Machine(each, 0) for each in sorted(Path(directory).parent.glob("[0-9]"))]
             machines[0].configure(servers=[each.settings()["servers"][0] for each in machines])

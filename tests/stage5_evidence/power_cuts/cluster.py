@@ -16,8 +16,8 @@ from tests.support.clusters import ROOT
 
 _PORT_BASES: Final = {"client": 27000, "http": 27100, "peer": 27200}
 """The network namespace is private, so all ports are free."""
-_SMALL_LIMITS: Final = {"snapshot_log_bytes": MIB, "history_bytes": MIB, "content_memory_bytes": 8 * MIB}
-"""With these, a few seconds of writes cause snapshots, compaction and the removal of blobs."""
+_SMALL_LIMITS: Final = {"snapshot_log_bytes": MIB, "history_bytes": MIB, "content_memory_bytes": MIB // 8}
+"""With these, a few seconds of writes cause snapshots, compaction, sealed small files and the removal of blobs."""
 _PROBE_SECONDS: Final = 1
 
 

@@ -65,13 +65,14 @@ class NumberedAppends(Workload):
 
 
 class Objects(Workload):
-    """Writes and deletes files that are just large enough for a blob each."""
+    """Writes and deletes files that get a blob each, at once or when memory is short."""
 
     pause_seconds = 0.02
 
     def step(self, connection: Connection, ledger: Ledger, random: Random) -> None:
         *numbers, deleted = random.sample(range(500), 9)
-        ledger.commit(connection, *(write(f"objects/{number}", random.randbytes(8192)) for number in numbers))
+        contents = {number: random.randbytes(random.choice((1024, 4096, 8192, 8192))) for number in numbers}
+        ledger.commit(connection, *(write(f"objects/{number}", content) for number, content in contents.items()))
         if f"objects/{deleted}" in ledger.files:
             ledger.commit(connection, _delete(f"objects/{deleted}"))
 
