@@ -1,4 +1,7 @@
-"""The manual's sizing table: how much memory a server needs for each kind of S3 object."""
+"""The manual's sizing table: how much memory a server needs for each kind of S3 object.
+
+Filling whole machines would take hours, so this measures what one more object adds.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,9 @@ from zlib import crc32
 
 from fileserver.client import Client
 from fileserver.config import Address
-from fileserver.lab.bench.local import local_servers
+from fileserver.lab.bench.local import local_servers, wait_until
 from fileserver.lab.bench.published import Figure, Run
-from fileserver.local_cluster.launcher import NotReady
+from fileserver.local_cluster.launcher import LocalCluster, NotReady
 
 _PIPELINED: Final = 200
 _PATIENCE_SECONDS: Final = 900.0
@@ -27,13 +30,16 @@ class _Kind(NamedTuple):
     objects: int
     """Enough that the server's buffers don't distort the result. The first third only fills those."""
     is_versioned: bool = False
+    is_on_disk: bool = False
+    """Whether the server is told that its memory is short."""
+    is_headline: bool = False
 
 
 _KINDS: Final = (
-    _Kind("16 bytes", 16, 450_000),
-    _Kind("16 bytes, with versioning", 16, 300_000, is_versioned=True),
-    _Kind("1 KiB", 1024, 90_000),
-    _Kind("4 KiB", 4096, 60_000),
+    _Kind("16 bytes", 16, 450_000, is_headline=True),
+    _Kind("16 bytes, with versioning", 16, 300_000, is_versioned=True, is_headline=True),
+    _Kind("4 KiB, while memory is plentiful", 4096, 60_000),
+    _Kind("4 KiB, on disk", 4096, 75_000, is_on_disk=True, is_headline=True),
 )
 
 
@@ -42,18 +48,43 @@ def measure_sizing(run: Run) -> Iterator[Figure]:
     for number, kind in enumerate(_KINDS):
         total = run.scaled(kind.objects)
         first = total // 3
-        with local_servers(1, run.directory / f"data-{number}", history_bytes=_HISTORY_BYTES) as cluster:
-            leader, address = cluster.leader(), cluster.leader_address()
+        settings = {"history_bytes": _HISTORY_BYTES, "content_memory_bytes": 0 if kind.is_on_disk else None}
+        with local_servers(1, run.directory / f"data-{number}", **settings) as cluster:
+            address = cluster.leader_address()
             with Client([address]) as client:
                 if kind.is_versioned:
                     client.keep("")
                 client.write("photos/", b"")
             run.tell(f"storing {total:,} objects of {kind.what}")
             _upload(address, range(first), kind.size_bytes)
-            before_bytes = cluster.memory_bytes(leader)
+            before_bytes = _memory_bytes(cluster, kind, first)
             _upload(address, range(first, total), kind.size_bytes)
-            each_bytes = (cluster.memory_bytes(leader) - before_bytes) / (total - first)
-        yield Figure(kind.what, f"{round(each_bytes, -1):,.0f} bytes", f"{first:,} to {total:,} objects")
+            each_bytes = (_memory_bytes(cluster, kind, total) - before_bytes) / (total - first)
+        yield Figure(
+            kind.what, f"{round(each_bytes, -1):,.0f} bytes", f"{first:,} to {total:,} objects", kind.is_headline
+        )
+
+
+def _memory_bytes(cluster: LocalCluster, kind: _Kind, objects: int) -> int:
+    """Return the server's memory. Only a restart returns all memory of content that has moved to disk."""
+    leader = cluster.leader()
+    if kind.is_on_disk:
+        with Client([cluster.leader_address()]) as client:
+
+            def is_sealed() -> bool:
+                client.append("other", b"x")  # Growth makes the server look for cold files at once.
+                disk_bytes: int = cluster.status(leader)["content"]["disk_bytes"]
+                return disk_bytes >= objects * (kind.size_bytes - 1)  # Leading digits stay in memory.
+
+            wait_until("all objects are on disk", is_sealed, _PATIENCE_SECONDS)
+            index = cluster.status(leader)["last_index"]
+            client.delete("other")
+            client.purge("other")  # This replaces the log with a snapshot.
+            wait_until("the log is gone", lambda: cluster.status(leader)["first_index"] > index, _PATIENCE_SECONDS)
+        cluster.terminate(leader)
+        cluster.launch(leader)
+        cluster.await_ready()
+    return cluster.memory_bytes(leader)
 
 
 def _upload(address: Address, numbers: range, size_bytes: int) -> None:

@@ -41,20 +41,21 @@ README: Final = Path("README.md")
 SIZING_PAGE: Final = Path("docs/sizing.md")
 _SIZING: Final = "sizing"
 _PART: Final = "figures"
+_SIZES_PART: Final = "sizes"
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)
 @click.option(
     "--fraction", type=FiniteRange(min=0.001, max=1), default=1.0, help="Rehearse at this fraction of the full sizes."
 )
-@click.option("--only-sizing", is_flag=True, help="Measure only the sizing table, which needs no idle machine.")
+@click.option("--only-sizing", is_flag=True, help="Measure only the memory per file, which needs no idle machine.")
 def measure_figures(fraction: float, only_sizing: bool) -> None:
     """Measure the manual's figures, and rewrite them in README.md, sizing.md and performance.md.
 
-    This takes up to twelve minutes on two idle cores. If a benchmark fails, the pages stay unchanged and the exit
+    This takes up to fifteen minutes on two idle cores. If a benchmark fails, the pages stay unchanged and the exit
     status is 1.
     """
-    pages = [SIZING_PAGE] if only_sizing else [SIZING_PAGE, PAGE, README]
+    pages = [SIZING_PAGE, README] if only_sizing else [SIZING_PAGE, PAGE, README]
     check_writable(*pages)
     timed = {} if only_sizing else BENCHMARKS
     benchmarks = {**timed, _SIZING: measure_sizing}
@@ -70,6 +71,7 @@ def measure_figures(fraction: float, only_sizing: bool) -> None:
     if failed:
         fail(f"the pages are unchanged, because these benchmarks failed: {', '.join(failed)}", Exit.FAILED)
     write_part(SIZING_PAGE, _PART, _sizing_table(results[_SIZING]))
+    write_part(README, _SIZES_PART, _sizing_headlines(results[_SIZING]))
     if timed:
         figures = [figure for name in timed for figure in results[name]]
         write_part(PAGE, _PART, _full_table(figures))
@@ -106,6 +108,11 @@ def _sizing_table(figures: Sequence[Figure]) -> str:
         f"The figures are for Quintet {__version__} under Python {platform.python_version()} on {_cpu_model()}.\n\n"
         f"{table.markdown()}"
     )
+
+
+def _sizing_headlines(figures: Sequence[Figure]) -> str:
+    rows = tuple((each.what, each.result) for each in figures if each.is_headline)
+    return TextTable("", ("S3 object", "memory on each server"), rows, left=1).markdown()
 
 
 def _headlines(figures: Sequence[Figure]) -> str:

@@ -23,9 +23,13 @@ def copied_pages(tmp_path, monkeypatch):
         shutil.copy(ROOT / page, page)
 
 
+def without_sizes(page):
+    return re.sub(r"<!-- sizes: begin.*sizes: end -->", "", page.read_text(), flags=re.DOTALL)
+
+
 def split(page):
     """Return the generated part of a page, and the text around it."""
-    before, generated, after = re.split(r"<!-- figures: \w+ -->", page.read_text())
+    before, generated, after = re.split(r"<!-- figures: \w+ -->", without_sizes(page))
     return generated, before + after
 
 
@@ -57,7 +61,9 @@ def test_the_sizing_table_can_be_measured_alone():
     table, _ = split(SIZING_PAGE)
     assert "| 300 to 900 objects |" in table
     for page in (PAGE, README):
-        assert page.read_text() == (ROOT / page).read_text()
+        assert without_sizes(page) == without_sizes(ROOT / page)
+    (headline,) = [row for row in rows_of(README.read_text()) if row.startswith("| 4 KiB, on disk |")]
+    assert headline in table
 
 
 @pytest.mark.usefixtures("new_processes")
