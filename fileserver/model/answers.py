@@ -27,7 +27,7 @@ if TYPE_CHECKING:  # Few programs need these, and loading them slows down every 
     from fileserver.model.copies.copy_records import CopyRecord
     from fileserver.model.copies.progress import ProgressRecord
     from fileserver.model.keeping.rule_set import RuleSet
-    from fileserver.model.keeping.undo import Reversal, UndoScope
+    from fileserver.model.keeping.undo import ListedChange, ListScope, Reversal, UndoScope
 
 
 @value
@@ -320,6 +320,15 @@ class UndoPage:
     """Only on the last page."""
 
 
+@value
+class ChangePage:
+    """The next changes of a list. It may be empty, since a search takes time without finding anything."""
+
+    changes: Sequence[ListedChange]
+    scope: ListScope | None = None
+    """Only on the last page."""
+
+
 StreamItem: TypeAlias = (
     FilePage
     | DumpHead
@@ -331,6 +340,7 @@ StreamItem: TypeAlias = (
     | FoundInstant
     | Removals
     | UndoPage
+    | ChangePage
     | Users
     | Status
 )

@@ -323,11 +323,42 @@ class PreviewUndo:
     """The author of the changes; empty for those without one, and None for all changes."""
     name: Name = b""
     """A file, or a folder with its slash. The top folder's name is empty."""
+    is_strict: bool = True
+    """Whether renaming a file counts as deleting it, and a later change is in the way even if it was taken back."""
+    undoer: bytes | None = None
+    """Unless it `is_strict`: the client name under which the undo will be made; None for that of the connection."""
 
     @property
     def is_prefix(self) -> bool:
         """Whether the name is that of a folder."""
         return not self.name or self.name.endswith(b"/")
+
+
+@value
+class ListChanges:
+    """Ask for `ChangePage` items with the changes that a `PreviewUndo` with these fields selects, oldest first."""
+
+    since: int = 1
+    since_is_date: bool = False
+    until: int = VERSION_MAX
+    until_is_date: bool = False
+    by: bytes | None = None
+    first: int = 0
+    """With `last`, the range of versions to list. Unlike the period, it can split a transaction."""
+    last: int = VERSION_MAX
+    is_unfiltered: bool = False
+    """Whether the name is any prefix, and the list also has what no undo touches, such as locks."""
+    name: Name = b""
+
+    @property
+    def selection(self) -> PreviewUndo:
+        """The query of the undo."""
+        return PreviewUndo(self.since, self.since_is_date, self.until, self.until_is_date, by=self.by, name=self.name)
+
+    @property
+    def is_prefix(self) -> bool:
+        """Whether the name stands for more than one file."""
+        return self.is_unfiltered or self.selection.is_prefix
 
 
 @value
@@ -400,6 +431,7 @@ StreamQuery: TypeAlias = (
     | ListRules
     | PreviewRule
     | PreviewUndo
+    | ListChanges
     | UserQuery
 )
 SimpleQuery: TypeAlias = (

@@ -294,6 +294,8 @@ def _members_of_version(version: Version, clock_us: int) -> str:
     members += f', "client": {client}{_KIND_MEMBERS[version.kind]}'
     if version.is_latest:
         members += ', "latest": true'
+    if version.is_moved:
+        members += ', "moved": true'
     if version.since_us > 0:
         members += f', "since": {encode_date(version.since_us)}'
     if version.replaced_us > 0:
@@ -363,7 +365,7 @@ def _version_in(values: Any) -> Version:
     if fate.legal_hold:
         protection = protection._replace(is_held=True)
     state = is_null, is_latest, replaced_us, clock_us, since_us, ttl_seconds, protection, fate
-    return as_version((name, kind, file, version_id, client, *state))
+    return as_version((name, kind, file, version_id, client, *state, "moved" in values))
 
 
 @lru_cache(maxsize=256)

@@ -62,6 +62,7 @@ _WORDS: Final[dict[type, bytes]] = {
     ListAllVersions: b"VERSIONS",
     ListRules: b"RULES",
     queries.PreviewUndo: b"UNDO",
+    queries.ListChanges: b"CHANGES",
     queries.ListUsers: b"USERS",
     queries.ListSecrets: b"STATUS",
 }
@@ -74,6 +75,7 @@ _Page: TypeAlias = (
     | answers.VersionPage
     | answers.RulePage
     | answers.UndoPage
+    | answers.ChangePage
     | answers.Users
     | answers.Status
 )
@@ -352,6 +354,8 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
             if scope is not None:
                 lines.append(b"scope %b\n" % to_json(scope))
             return b"".join(lines)
+        case answers.ChangePage():
+            return _change_lines(page)
         case answers.Users(users, salts):
             return b"".join([*map(_user_lines, users), *(b"%b salt %b\n" % each for each in salts.items())])
         case answers.Status(values):
@@ -423,6 +427,17 @@ def _log_line(event: Event, now_us: int) -> bytes:
     version, kind, name, size, _, clock_us, client, _ = event
     age = max(now_us - clock_us, 0) // MICROSECONDS
     return b"%d %b %b %d %d %b\n" % (version, EVENT_WORDS[kind], name, size, age, client or NOBODY)
+
+
+def _change_lines(page: answers.ChangePage) -> bytes:
+    lines = []
+    for version, kind, name, size, age, client, date_us, other_name in page.changes:
+        rename = b"-" if other_name is None else b"=" + other_name
+        fields = version, EVENT_WORDS[kind], name, size, age, client or NOBODY, date_us, rename
+        lines.append(b"%d %b %b %d %d %b @%d %b\n" % fields)
+    if page.scope is not None:
+        lines.append(b"scope %d %d %d @%d\n" % (page.scope.next, page.scope.last, *page.scope.known_since))
+    return b"".join(lines)
 
 
 def _upload_line(upload: MultipartUpload, clock_us: int) -> bytes:

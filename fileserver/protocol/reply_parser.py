@@ -9,6 +9,7 @@ reply                                 items
 an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
 ``LIST``, ``DIR``, ``LOG``            a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
 ``VERSIONS``, ``RULES``, ``UNDO``     a `VersionPage`, `RulePage` or `UndoPage` in the same way
+``CHANGES``                           a `ChangePage` in the same way
 ``DUMP``                              `DumpHead`; `Fingerprints`, `FilePage` and `LostFile` items; `End` or an error
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
 ``COMMIT``, ``AMENDED``               an `EventPage` with one commit or amendment, and no event
@@ -416,6 +417,25 @@ def _undo_page(lines: bytes) -> answers.UndoPage:
     return answers.UndoPage(reversals, scope)
 
 
+def _change_page(lines: bytes) -> answers.ChangePage:
+    from fileserver.model.keeping.undo import ListedChange, ListScope  # noqa: PLC0415 - few programs need it
+
+    changes = []
+    scope = None
+    for line in lines.split(b"\n"):
+        match line.split(b" "):
+            case [b"scope", following, last, known, date]:
+                scope = ListScope(int(following), int(last), Instant(int(known), int(date[1:])))
+            case [version, kind, name, size, age, client, date, other] if kind in _KINDS:
+                author = b"" if client == NOBODY else client
+                other_name = None if other == b"-" else other[1:]
+                fields = _KINDS[kind], name, int(size), int(age), author, int(date[1:]), other_name
+                changes.append(ListedChange(int(version), *fields))
+            case _:
+                raise ValueError(f"not a change: {line[:100]!r}")
+    return answers.ChangePage(changes, scope)
+
+
 def _file_page(lines: bytes) -> FilePage:
     files = [
         (name, as_file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0, ())))
@@ -584,6 +604,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"VERSIONS": parse_versions,
     b"RULES": _rule_page,
     b"UNDO": _undo_page,
+    b"CHANGES": _change_page,
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
 _LISTING_HEAD: Final = _Form(rb"\w+ <size>[ <n>]")

@@ -161,6 +161,8 @@ PROPORTIONAL: Final = {
     "revert-all",
     "preview-keep",
     "preview-undo",
+    "plan-undo",
+    "changes",
     "object-lock",
 }
 """Requests that scan the history, the files or the rules without an index, as docs/development/evidence.md explains."""

@@ -34,7 +34,7 @@ SECTIONS: Final = {
         "lock": "Run a command on one machine at a time.",
     },
     "History": {
-        "log": "List the changes in the history, oldest first.",
+        "log": "List changes, oldest first.",
         "versions": "List a file's readable versions, newest first.",
         "undo": "Take back some changes, and keep all others.",
         "revert": "Revert a file or folder to an earlier version.",

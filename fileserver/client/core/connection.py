@@ -32,7 +32,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
-from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, UndoPage, VersionPage
+from fileserver.model.answers import ChangePage, DumpHead, EventPage, FilePage, RulePage, UndoPage, VersionPage
 from fileserver.model.commands import DECLARATIONS, MemoryNeed, Proposal, memory_need
 from fileserver.model.errors import DENIED, NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
@@ -60,7 +60,7 @@ _SECONDS_PER_EXAMINED_CHANGE: Final = 0.003
 """The same for planning an undo."""
 _BYTES_PER_CHANGE_MIN: Final = 100
 """The history charges more than this for any change."""
-_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, End))
+_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, ChangePage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)

@@ -10,6 +10,7 @@ from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.messages import encode, expect
 from fileserver.client.errors import ClientError
 from fileserver.model.answers import (
+    ChangePage,
     Contents,
     Done,
     DumpHead,
@@ -31,7 +32,7 @@ from fileserver.protocol.requests import Request, Unwatch
 T = TypeVar("T")
 Release: TypeAlias = Callable[[Connection, AttemptError | None], None]
 """Returns a connection to its session, with the failure that has ended its transfer, if any."""
-_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, Watching, Locations)
+_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, ChangePage, Watching, Locations)
 """The first items of replies that have several."""
 
 

@@ -56,7 +56,7 @@ def describe_truncation(oldest: int) -> str:
     """Return the warning for a log that was meant to begin with the first change."""
     return (
         f"the log may be incomplete: changes before version {oldest} have left the history; "
-        "for those that a retention rule keeps, list the versions of each file"
+        "the command log also lists those that a retention rule keeps"
     )
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 
+from fileserver.client.history.changes import Mistake
 from fileserver.client.history.past import AnySession
-from fileserver.client.undo.planning import Mistake, preview
+from fileserver.client.undo.planning import preview
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import UndoVerdict
 from fileserver.model.queries import PreviewUndo

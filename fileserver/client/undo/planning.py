@@ -6,55 +6,42 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
 from itertools import chain
 from os.path import commonprefix
-from typing import Final, NamedTuple
+from typing import Final
 
 import attrs
 
-from fileserver.client.arguments import DateOfAge, When, check_when, encode_any_name
 from fileserver.client.errors import (
     BadRequestError,
     DeniedError,
     GoneError,
     NoSuchFileError,
     UnknownPastError,
+    UnsupportedError,
 )
 from fileserver.client.file_revert import Streamer, describe_files, log_expiring, log_permanent
+from fileserver.client.history.changes import Mistake, query_for
 from fileserver.client.history.databases import find_databases, refuse_split
 from fileserver.client.history.losses import beyond_history, without_rule
-from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
-from fileserver.client.history.stale_dates import refuse_stale_date
+from fileserver.client.history.past import NAMED_MAX, AnySession, is_folder_name, unknown_texts
 from fileserver.client.selection.clashes import existing_in, explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
-from fileserver.client.session import Download, expect, files_in, status_in
+from fileserver.client.session import Download, expect, files_in
 from fileserver.client.undo.databases import find_later_files, without_routine_deletions
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.names import is_too_long, path_of
-from fileserver.model.queries import GetStatus, ListFiles, PreviewUndo, ReadRange
+from fileserver.model.queries import ListFiles, PreviewUndo, ReadRange
 from fileserver.model.sqlite_files import database_of, files_of, is_named_like_companion, pairs_with
 from fileserver.model.values import replace
-from fileserver.protocol.fields import NOBODY
 
 LOST_SETTINGS: Final = "if S3 deleted this bucket, its policy, CORS rules, lifecycle rules and other settings are lost"
 MAY_BE_ONLY_COPY: Final = "it may be the only copy of a deleted file that doesn't come back"
 _NO_EXCLUSIONS: Final = Exclusions()
-
-
-class Mistake(NamedTuple):
-    """The changes to take back."""
-
-    name: Name
-    """A file, or a folder with its slash."""
-    since: When
-    until: When | None = None
-    by: bytes | None = None
-    only_deletes: bool = False
 
 
 @attrs.define
@@ -211,15 +198,6 @@ class UndoPlan:
             logger.warning("not brought back, because a lock is in the way: %s; %s", names, advice)
 
 
-def encode_author(by: str | bytes | None) -> bytes | None:
-    """Return the name of a user or client for a `Mistake`. Raises BadRequestError."""
-    if by is None:
-        return None
-    if not by:  # An unset variable in a script must not select everybody.
-        raise BadRequestError("the user is empty: name one, or - for the changes that have no author")
-    return encode_any_name(by)
-
-
 async def plan_undo(
     session: Streamer,
     mistake: Mistake,
@@ -229,8 +207,11 @@ async def plan_undo(
     warn: Callable[[str], None] = lambda _: None,
 ) -> UndoPlan:
     """Find out how to take back a mistake. Raises ClientError, and ValueError for a mistaken pattern."""
-    query = await _query_for(session, mistake)
-    reversals, scope = await preview(session, query)
+    query = await query_for(session, mistake)
+    try:
+        reversals, scope = await preview(session, replace(query, is_strict=False, undoer=mistake.undoer))
+    except UnsupportedError:  # The server still runs the previous release.
+        reversals, scope = await preview(session, query)
     if not query.is_prefix and not reversals:
         await _refuse_folder(session, query)
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
@@ -400,27 +381,6 @@ async def preview(session: AnySession, query: PreviewUndo) -> tuple[list[Reversa
     return [each for page in pages for each in page.reversals], scope
 
 
-async def _query_for(session: AnySession, mistake: Mistake) -> PreviewUndo:
-    since = check_when(mistake.since)
-    until = VERSION_MAX if mistake.until is None else check_when(mistake.until)
-    first = await _number_for(session, since)
-    last = await _number_for(session, until)
-    since_is_date = isinstance(since, datetime)
-    until_is_date = isinstance(until, datetime)
-    if since_is_date == until_is_date and last < first:
-        raise BadRequestError("the period ends before it begins: since must be the earlier one, and until the later")
-    by = b"" if mistake.by == NOBODY else mistake.by
-    return PreviewUndo(max(first, 1), since_is_date, last, until_is_date, mistake.only_deletes, by, mistake.name)
-
-
-async def _number_for(session: AnySession, when: int | datetime) -> int:
-    if isinstance(when, int):
-        return when
-    if not isinstance(when, DateOfAge):
-        refuse_stale_date(when, status_in(await session.call(GetStatus())), datetime.now(UTC))
-    return await cluster_date_us(session, when)
-
-
 async def _refuse_folder(session: AnySession, query: PreviewUndo) -> None:
     """Raise BadRequestError if a name without its slash would otherwise pass for a file with nothing to undo."""
     folder = query.name + b"/"
@@ -469,15 +429,22 @@ def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope, *, has_rest: b
 
 
 async def _compared(session: Streamer, reversal: Reversal) -> Reversal:
-    """Settle whether a file already has its earlier state, if the server has left that open."""
-    if reversal.may_be_same and await _has_same_bytes(session, reversal):
-        return reversal._replace(verdict=UndoVerdict.SAME, may_be_same=False)
-    return reversal._replace(may_be_same=False) if reversal.may_be_same else reversal
+    """Make the comparisons that the server has left open."""
+    name = reversal.name
+    if not reversal.may_be_same and not reversal.assumed_copies:
+        return reversal
+    settled = reversal._replace(may_be_same=False, assumed_copies=())
+    if reversal.may_be_same and await _has_same_bytes(session, name, reversal.earlier, reversal.current):
+        return settled._replace(verdict=UndoVerdict.SAME)
+    for version, *originals in reversal.assumed_copies if reversal.verdict is UndoVerdict.READY else ():
+        if not any([await _has_same_bytes(session, name, each, version) for each in originals]):
+            return settled._replace(verdict=UndoVerdict.CHANGED)
+    return settled
 
 
-async def _has_same_bytes(session: Streamer, reversal: Reversal) -> bool:
+async def _has_same_bytes(session: Streamer, name: Name, *versions: int) -> bool:
     """Compare two versions of equal size. A stored checksum could be forged."""
-    earlier, current = (ReadRange(reversal.name, 0, VERSION_MAX, each) for each in (reversal.earlier, reversal.current))
+    earlier, current = (ReadRange(name, 0, VERSION_MAX, each) for each in versions)
     with (
         suppress(NoSuchFileError, GoneError),
         await session.download(earlier) as left,

@@ -21,6 +21,7 @@ from fileserver.gateway.rest.lock_saved_places import SavedPlaces
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
     buckets,
+    changes,
     commands,
     counters,
     files,
@@ -125,7 +126,7 @@ class RestApi:
             "/users/*/key": {"POST": users.new_key},
             "/users/*/token": {"POST": users.new_token},
             "/users/*/revoke": {"POST": users.revoke},
-            "/log": _readable(lists.list_changes),
+            "/log": _readable(changes.list_changes),
             "/log/*": _readable(history.read_change),
             "/replaced": _readable(history.find_replaced),
             "/watch": {"GET": history.watch},

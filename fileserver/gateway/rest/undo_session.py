@@ -9,10 +9,10 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import ClientError
+from fileserver.client.history.changes import Mistake
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import Download, Reply, Upload
 from fileserver.client.undo.inverse import inverses_of
-from fileserver.client.undo.planning import Mistake
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.process.programs import as_typed

@@ -303,6 +303,8 @@ class Version(NamedTuple):
     protection: Protection = UNPROTECTED
     fate: Fate = NO_FATE
     """Only in the answers that people see, and not in those for S3."""
+    is_moved: bool = False
+    """Whether a rename has ended the kept version."""
 
     @property
     def dated_file(self) -> File:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from fileserver.model.events import EventKind
 from fileserver.model.files import Name
+from fileserver.model.keeping.kept import BEGINNING, Instant
 
 UNKNOWN_SOURCE: Final = b""
-"""Stands for the former name of a renamed file, if that isn't known or the client may not read it."""
+"""Stands for the other name of a renamed file, if that isn't known or the client may not read it."""
 NAMED_AUTHORS_MAX: Final = 10
 
 
@@ -62,6 +64,11 @@ class Reversal(NamedTuple):
     """Whether the present content came from one of the `sources`, and is older than the changes."""
     is_interleaved: bool = False
     """Whether a change that has to stay lies between two to take back. A rename may have carried it elsewhere."""
+    assumed_copies: tuple[tuple[int, ...], ...] = ()
+    """The file is `UndoVerdict.CHANGED` unless, in each of these, the first version has the bytes of one of the others.
+
+    The server would have to read them from disk. Strict queries never get any.
+    """
 
 
 class UndoScope(NamedTuple):
@@ -75,3 +82,30 @@ class UndoScope(NamedTuple):
     """Any file with such a prefix may have had changes that are no longer known."""
     authors: tuple[bytes, ...] = ()
     """Who made any changes in the period, up to `NAMED_AUTHORS_MAX`."""
+
+
+class ListedChange(NamedTuple):
+    """One change of one file, from the history or from a kept version."""
+
+    version: int
+    kind: EventKind
+    name: Name
+    size: int
+    """How many bytes were written or appended."""
+    age_seconds: int
+    client: bytes
+    date_us: int
+    """The cluster's date, by which an undo selects the change."""
+    other_name: Name | None = None
+    """A rename is a write, which has the old name here, and a deletion, which has the new one; or `UNKNOWN_SOURCE`."""
+
+
+class ListScope(NamedTuple):
+    """What holds for one part of a list of changes."""
+
+    next: int = 0
+    """The `ListChanges.first` of the next part; 0 if this is the last."""
+    last: int = 0
+    """Its `ListChanges.last`."""
+    known_since: Instant = BEGINNING
+    """Unless it is `BEGINNING`, the list may lack earlier changes."""

@@ -23,10 +23,11 @@ from fileserver.store.state import State
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import name_range
-from fileserver.store.tables.kept.row import CURRENT, KEPT, NULL, PAST, Row
+from fileserver.store.tables.kept.row import CURRENT, KEPT, NULL, PAST, RENAMED_AWAY, RENAMED_OVER, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.purges import Purges
 
+_MOVES: Final = (RENAMED_AWAY, RENAMED_OVER)
 _FILES_AT_ONCE: Final = 50
 _NO_ROWS: Final[Iterator[Row]] = iter(())
 _NameWithRows: TypeAlias = tuple[Name, Iterator[Row] | None]
@@ -51,7 +52,7 @@ def _version_of(row: Row, current: File | None = None) -> Version:
     clock_us = 0
     ttl_seconds = row.ttl_seconds if flags & KEPT else UNRECORDED
     state = is_null, is_latest, row.until_us, clock_us, since_us, ttl_seconds, row.protection, NO_FATE
-    return as_version((row.name, kind, file, row.id, row.client, *state))
+    return as_version((row.name, kind, file, row.id, row.client, *state, row.rename in _MOVES))
 
 
 def _versions_of(

@@ -7,6 +7,7 @@ about those.
 """
 
 from contextlib import suppress
+from itertools import groupby
 from typing import NamedTuple
 
 from fileserver.client import GoneError, LoggedChange
@@ -79,7 +80,7 @@ class Forecast:
         if name.endswith("/"):  # The model takes markers as it finds them.
             self.doubtful.add(name)
             return
-        if self._has_hidden_states(name, changes, first):
+        if self._has_hidden_states(name, changes, first) or self._may_be_renamed_away(name, changes):
             self.doubtful.add(name)
             self.unknown.add(name)
             return
@@ -87,7 +88,7 @@ class Forecast:
             return
         later = [each for each in changes if each.version > first.version and each.what != "expire"]
         staying = [each for each in later if not self._mistake.selects(each)]
-        has_conflict = any(not self._may_be_idle(name, each) for each in staying)
+        has_conflict = any(not self._may_be_idle(name, each) for each in self._without_detours(name, first, later))
         # Equal content may still have other attributes.
         may_be_same = old and now and old.content == now.content
         may_have_expired = any(version > then.version for version, _ in model.expiries) and old
@@ -101,11 +102,33 @@ class Forecast:
         if has_conflict:
             del self.earlier[name]
 
+    def _instant_after(self, change):
+        instants = self._model.instants
+        return next((each for each in instants if each.version >= change.version), instants[-1])
+
+    def _without_detours(self, name, first, later):
+        """Yield the changes that have to stay, except runs that may end where they began, or where the undo does."""
+
+        def content_at(instant):
+            file = instant.tree.files.get(name)
+            return file and file.content
+
+        for is_selected, group in groupby(later, self._mistake.selects):
+            run = [*group]
+            beginnings = [first, run[0]] if len(run) > 1 else [first]
+            contents = [content_at(self._instant_before(each)) for each in beginnings]
+            if not is_selected and content_at(self._instant_after(run[-1])) not in contents:
+                yield from run
+
+    def _may_be_renamed_away(self, name, changes):
+        """Return whether only deletions count, and one of them may have been a rename, which is none."""
+        writes = {self._instant_before(it).version for each, it in self._log if each != name and it.what == "write"}
+        deletions = filter(self._mistake.selects, changes) if self._mistake.only_deletes else ()
+        return any(self._instant_before(each).version in writes for each in deletions)
+
     def _may_be_idle(self, name, change):
         """Return whether a change may have left a file as it was, as a repeated chmod does. No rule records that."""
-        instants = self._model.instants
-        after = next((each for each in instants if each.version >= change.version), instants[-1])
-        old, new = (each.tree.files.get(name) for each in (self._instant_before(change), after))
+        old, new = (each.tree.files.get(name) for each in (self._instant_before(change), self._instant_after(change)))
         return change.what == "write" and bool(old and new) and old._replace(tags=None) == new._replace(tags=None)
 
     def _has_hidden_states(self, name, changes, first):

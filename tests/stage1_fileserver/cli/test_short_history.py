@@ -62,10 +62,13 @@ def test_every_log_says_when_it_lacks_its_beginning(cluster, client, caplog):
     assert "truncated_at" not in http(cluster, "GET", f"/log?from={last}")
 
     assert len(client.log("flags/")) == 1
-    oldest = http(cluster, "GET", "/log?prefix=flags/")["truncated_at"]
+    assert len(http(cluster, "GET", "/log?prefix=flags/")["changes"]) == 2  # The rule has kept the first one.
+    assert not fs_errors(cluster, "log", "--name", "flags/")
+    assert http(cluster, "GET", "/log?prefix=sessions/&from=1")["status"] == 410
+    oldest = http(cluster, "GET", "/log?prefix=sessions/")["truncated_at"]
     assert oldest == client.log()[0].version
     assert f"changes before version {oldest} have left the history" in caplog.text
-    assert f"changes before version {oldest} have left the history" in fs_errors(cluster, "log", "--name", "flags/")
+    assert f"changes before version {oldest} have left the history" in fs_errors(cluster, "log", "--name", "sessions/")
 
 
 def test_every_revert_says_that_a_version_belongs_to_another_file(cluster, client):

@@ -7,10 +7,11 @@ import re
 import pytest
 
 from fileserver.client import Client, DataLossError
+from fileserver.client.history.changes import Mistake
 from fileserver.client.session import run
 from fileserver.client.undo import applying
 from fileserver.client.undo.applying import Undo
-from fileserver.client.undo.planning import Mistake, plan_undo
+from fileserver.client.undo.planning import plan_undo
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import RuleState
 from tests.support.programs import invoke

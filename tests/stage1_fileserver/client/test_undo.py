@@ -27,11 +27,12 @@ from fileserver.client import (
     SplitDatabaseError,
     UnknownPastError,
 )
+from fileserver.client.history.changes import Mistake
 from fileserver.client.session import run
 from fileserver.client.undo import applying, earlier
 from fileserver.client.undo.applying import BATCH_FILES, Undo
 from fileserver.client.undo.inverse import inverses_of
-from fileserver.client.undo.planning import Mistake, plan_undo
+from fileserver.client.undo.planning import plan_undo
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import flags_of, with_flags
 from fileserver.model.queries import ReadRange

@@ -9,9 +9,9 @@ from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE, Und
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import PreviewUndo
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOST_VERSIONS_SAVED_SINCE, SUPPORTED_VERSION
-from fileserver.store.queries.undo import finder, planner
+from fileserver.store.queries.undo import finder, selection
 from fileserver.store.queries.undo.planner import Planner
-from fileserver.store.queries.undo.timeline import SOURCES_MAX
+from fileserver.store.queries.undo.timeline import DETOURS_MAX, SOURCES_MAX
 from fileserver.store.tables.history import erasing
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import CHUNK_CHANGES
@@ -135,6 +135,68 @@ def test_an_upload_that_has_preserved_the_mode_counts_as_undone():
     run(store, propose(Write(b"s/a", b"1", 0, with_mode)))
     assert verdicts(store, 2, until=2) == {b"s/a": SAME}
     assert verdicts(store, 2) == {b"s/a": READY}
+
+
+# Later changes that were taken back
+
+
+def lenient(store, since, **options):
+    """Return the verdict on the only file, for an undo by Anna."""
+    return verdicts(store, since, is_strict=False, undoer=b"anna", **options)[b"s/a"]
+
+
+@pytest.mark.parametrize(("user", "verdict"), [(b"anna", READY), (b"eve", READY), (b"ben", CHANGED)])
+@pytest.mark.parametrize("detour", [write(b"s/a", b"other"), delete(b"s/a")], ids=["write", "delete"])
+def test_only_the_undoer_or_the_author_can_take_a_later_change_back(store, user, verdict, detour):
+    run(store, write(b"s/a", b"good"), as_user(b"eve", write(b"s/a", b"bad")))
+    run(store, detour, as_user(user, write(b"s/a", b"bad")))
+    assert (lenient(store, 2, until=2), verdicts(store, 2, until=2)) == (verdict, {b"s/a": CHANGED})
+
+
+def test_writing_the_same_bytes_again_is_a_change_to_keep(store):
+    run(store, write(b"s/a", b"good"), write(b"s/a", b"bad"), write(b"s/a", b"bad"))
+    assert lenient(store, 2, until=2) is CHANGED
+
+
+def test_a_repair_between_two_mistakes_stays_in_the_way(store):
+    run(store, write(b"s/a", b"good"), as_user(b"eve", write(b"s/a", b"bad")))
+    run(store, as_user(b"anna", write(b"s/a", b"fine")), as_user(b"eve", write(b"s/a", b"bad")))
+    assert lenient(store, 2, by=b"eve") is CHANGED
+
+
+def test_a_later_deletion_stays_in_the_way(store):
+    run(store, write(b"s/a", b"good"), write(b"s/a", b"bad"), write(b"s/a", b"worse"), delete(b"s/a"))
+    assert lenient(store, 2, until=2) is CHANGED
+
+
+def test_a_mistake_can_be_taken_back_and_repeated_a_limited_number_of_times(store):
+    run(store, write(b"s/a", b"good"), as_user(b"eve", write(b"s/a", b"bad")))
+    for count in range(1, DETOURS_MAX + 3):
+        run(store, as_user(b"ben", write(b"s/a", b"good")), as_user(b"eve", write(b"s/a", b"bad")))
+        assert lenient(store, 2, by=b"eve") is (READY if count <= DETOURS_MAX else CHANGED)
+
+
+def test_a_change_whose_version_is_gone_stays_in_the_way(store):
+    run(store, write(b"s/a", b"good"), as_user(b"eve", write(b"s/a", b"bad")))
+    run(store, write(b"s/a", b"good"), as_user(b"eve", write(b"s/a", b"bad")), propose(Purge(b"s/a", 3)))
+    assert lenient(store, 2, by=b"eve") in (CHANGED, UNKNOWN)
+
+
+def test_the_client_has_to_compare_large_versions_that_may_cancel_out(store):
+    run(store, write(b"s/a"), write(b"s/a", large(b"a")), write(b"s/a"), write(b"s/a", large(b"b")))
+    assert plan(store, 2, until=2, is_strict=False)[b"s/a"].assumed_copies == ((4, 2),)
+
+
+def test_a_moved_file_that_was_deleted_and_restored_is_the_only_copy(store):
+    run(store, write(b"s/old", b"1"), rename(b"s/old", b"s/a"), delete(b"s/a"), write(b"s/a", b"1"))
+    reversal = plan(store, 2, until=2, is_strict=False)[b"s/a"]
+    assert (reversal.verdict, reversal.is_only_copy) == (READY, True)
+
+
+def test_only_a_strict_query_takes_a_rename_for_a_deletion(store):
+    run(store, write(b"s/a"), write(b"s/large", large(b"a")), together(rename(b"s/a", b"s/b"), delete(b"s/large")))
+    assert {*plan(store, 3, only_deletes=True)} == {b"s/a", b"s/large"}
+    assert {*plan(store, 3, only_deletes=True, is_strict=False)} == {b"s/large"}
 
 
 # Dates
@@ -448,7 +510,7 @@ def test_namesakes_are_flagged(store):
 
 @pytest.fixture
 def short_steps(monkeypatch):
-    monkeypatch.setattr(planner, "_LEAVES_AT_ONCE", 1)
+    monkeypatch.setattr(selection, "_LEAVES_AT_ONCE", 1)
     monkeypatch.setattr(finder, "_STEPS_AT_ONCE", 1)
 
 

@@ -34,6 +34,8 @@ REQUESTS = {
     b"rules": b"rules other",
     b"rules-and-locks": b"rules-and-locks other",
     b"preview-undo": b"preview-undo 1 0 9 0 0 * other",
+    b"plan-undo": b"plan-undo 1 0 9 0 0 * * other",
+    b"changes": b"changes 1 0 9 0 * 1 9 0 other",
     b"preview-keep": b"preview-keep 1 0 1 other",
     b"list": b"list other",
     b"page": b"page 5 a other",

@@ -12,9 +12,10 @@ from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client import Client, ClientError
 from fileserver.client.file_revert import describe_files, describe_loss
+from fileserver.client.history.changes import Mistake
 from fileserver.client.session import run
 from fileserver.client.undo.inverse import inverses_of
-from fileserver.client.undo.planning import MAY_BE_ONLY_COPY, Mistake
+from fileserver.client.undo.planning import MAY_BE_ONLY_COPY
 
 
 def report_permanent(names: Sequence[bytes], verb: str) -> None:

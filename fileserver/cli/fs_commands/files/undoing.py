@@ -38,12 +38,13 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client import ChangedAgainError, Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.file_revert import describe_files
+from fileserver.client.history.changes import Mistake, encode_author
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import run
 from fileserver.client.undo.applying import BATCH_FILES, Undo
-from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, Mistake, UndoPlan, encode_author, plan_undo
+from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, UndoPlan, plan_undo
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
@@ -52,7 +53,7 @@ from fileserver.protocol.fields import NOBODY
 
 _EXAMPLES: Final = """\b
 Examples:
-  bin/fs log --name photos/                         find the first bad change
+  bin/fs log photos/ --since 2h                     find the first bad change
   bin/fs undo photos/ --since 1207 --by cleanup -n  see what would happen
   bin/fs undo photos/ --since 2h --only-deletes     bring back deleted files
 """
@@ -68,7 +69,7 @@ Examples:
 )
 @click.option("--until", type=WHEN, help="The last change to take back, in the same forms.  [default: now]")
 @click.option("--by", metavar="USER", help="Only this user's changes; without users, those of this client name.")
-@click.option("--only-deletes", is_flag=True, help="Only deletions.")
+@click.option("--only-deletes", is_flag=True, help="Only deletions. A rename is none.")
 @click.option("--skip-changed", "skips_changed", is_flag=True, help="Report and skip files that are in the way.")
 @click.option("--skip-unknown", "skips_unknown", is_flag=True, help="Report and skip files whose past is unknown.")
 @with_patterns
@@ -97,8 +98,9 @@ def undo(
     are included, and so is all of a transaction.
 
     If a file has a later change that isn't being taken back, nothing changes and the exit status is 3. The same goes
-    for a file that was moved here from a place where the undo can't put it back. Locks and expiry are treated as by
-    revert -r. Up to 500 files are changed atomically, and more in batches. An undo can safely be repeated.
+    for a file that was moved here from a place where the undo can't put it back. Changes that you have already taken
+    back don't count. Locks and expiry are treated as by revert -r. Up to 500 files are changed atomically, and more in
+    batches. An undo can safely be repeated.
 
     If a deleted file is skipped, any file that the changes wrote may be its only copy. Files are then replaced or
     deleted only if a retention rule keeps them.

@@ -18,12 +18,13 @@ from fileserver.gateway.rest.arguments import Prefix, checked_name, header_numbe
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in
 from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import content_response, headers_of, json_response
-from fileserver.gateway.rest.routes.lists import Item, change_of
+from fileserver.gateway.rest.routes.lists import Item
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.event_streams import CONTENT_TYPE
 from fileserver.model.answers import EventContent, EventPage, Watching, WatchProgress
-from fileserver.model.files import File, remaining_seconds
+from fileserver.model.files import MICROSECONDS, File, remaining_seconds
+from fileserver.model.names import path_of
 from fileserver.model.queries import GetProgress, ReadEntry, Watch
 
 KEEP_ALIVE_SECONDS: Final = 15.0
@@ -158,7 +159,16 @@ def _changes(received: object) -> list[Item]:
         return []
     now_us = received.clock_us
     return [
-        {**change_of(each, now_us), "expires_in": remaining_seconds(each.deadline_us, now_us) or None}
+        {
+            "version": each.version,
+            "what": each.kind.name.lower(),
+            "name": each.name.decode(),
+            "path": path_of(each.name).decode(),
+            "size": each.size,
+            "age": (now_us - each.clock_us) // MICROSECONDS,
+            "client": each.client.decode() or None,
+            "expires_in": remaining_seconds(each.deadline_us, now_us) or None,
+        }
         for each in received.events
     ]
 

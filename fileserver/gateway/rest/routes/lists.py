@@ -1,4 +1,4 @@
-"""``/files`` and ``/log``: files and changes as JSON, which is made while the list arrives."""
+"""``/files``: files as JSON, which is made while the list arrives."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from typing import IO, Any, Final, TypeAlias, TypeVar
 
 import attrs
 
-from fileserver.client.history.log import truncated_at
 from fileserver.client.session import Download, expect
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.listing_slots import wait_to_list
@@ -21,20 +20,19 @@ from fileserver.gateway.rest.instants import Past, describe, describe_unknown, s
 from fileserver.gateway.rest.routes.archives import zip_response
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.model.answers import EventPage, FilePage
-from fileserver.model.events import Event
-from fileserver.model.files import FOLDER, MICROSECONDS
+from fileserver.model.answers import FilePage
+from fileserver.model.files import FOLDER
 from fileserver.model.keeping.kept import NO_FATE, Instant, Partly, Unknown
 from fileserver.model.locks.lock_marks import is_held_lock
 from fileserver.model.names import name_of, path_of, stored_name
-from fileserver.model.queries import ListFiles, Log
+from fileserver.model.queries import ListFiles
 from fileserver.protocol.details import encode_whole_fate, format_date
 from fileserver.protocol.reply_parser import End
 
 T = TypeVar("T")
 _ALL: Final = 10**15
 _FOLDERS_IN_MEMORY_BYTES: Final = 256 * 1024
-_to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 Item: TypeAlias = dict[str, Any]
 
 
@@ -108,7 +106,7 @@ class _Page:
         if self.unknown is not None:
             fields |= describe_unknown(self.unknown)
         fields["next"] = self.last_name if self.has_more else None
-        yield _members(fields)
+        yield encode_members(fields)
 
 
 async def list_files(request: Request, upstream: Upstream) -> Response:
@@ -141,48 +139,15 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
             download = await upstream.download(page.query())
     else:
         download = await upstream.download(page.query())
-    return _response(download.pages(FilePage), "files", page.take, lambda: page.end(download))
+    return list_response(download.pages(FilePage), "files", page.take, lambda: page.end(download))
 
 
-async def list_changes(request: Request, upstream: Upstream) -> Response:
-    """List changes, oldest first."""
-    given = parameters(request, "from", "to", "prefix", "client")
-    first = number(given, "from")
-    last = number(given, "to")
-    prefix = Prefix.parse(given)
-    client = stored_name(given.get("client", b""))
-    await wait_to_list(request, upstream)
-    # The reply streams, so this can't wait for its end. A trim in between only adds to the changes that are missing.
-    oldest = 0 if first else await truncated_at(upstream, prefix.stem)
-    truncation = {"truncated_at": oldest} if oldest else {}
-    pages = (await upstream.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
-
-    def changes(page: EventPage) -> list[str]:
-        wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]
-        return [_to_json(change_of(each, page.clock_us)) for each in wanted]
-
-    return _response(pages, "changes", changes, lambda: [_members(truncation)])
-
-
-def change_of(event: Event, clock_us: int) -> Item:
-    """Return an event for JSON."""
-    return {
-        "version": event.version,
-        "what": event.kind.name.lower(),
-        "name": event.name.decode(),
-        "path": path_of(event.name).decode(),
-        "size": event.size,
-        "age": (clock_us - event.clock_us) // MICROSECONDS,
-        "client": event.client.decode() or None,
-    }
-
-
-def _members(fields: Item) -> bytes:
+def encode_members(fields: Item) -> bytes:
     """Return further members of a JSON object, each after a comma."""
-    return "".join(f', "{name}": {_to_json(value)}' for name, value in fields.items()).encode()
+    return "".join(f', "{name}": {to_json(value)}' for name, value in fields.items()).encode()
 
 
-def _response(
+def list_response(
     pages: AsyncIterator[T], key: str, take: Callable[[T], list[str]], end: Callable[[], Iterable[bytes]]
 ) -> Response:
     """Return an object with the items under ``key``, and the members that `end` returns after the last of them."""

@@ -81,6 +81,7 @@ _VERSION: Final = _object(
     {**_DESCRIBED, "attributes": {"type": "object", "additionalProperties": _TEXT}, "client": _CLIENT},
     deleted={**_BOOLEAN, "description": "it is a deletion"},
     kept={**_BOOLEAN, "description": "a rule keeps it"},
+    moved={**_BOOLEAN, "description": "a rename has taken this kept version's file to another path"},
     latest={**_BOOLEAN, "description": "it is the current version, or the deletion that is in effect"},
     replaced={**_DATE, "description": "when a kept version was replaced or deleted"},
     renamed={**_DATE, "description": "when it got this path, if that was after it was written"},
@@ -155,7 +156,10 @@ _CHANGE: Final = _object(
         "size": {**_WHOLE, "description": "the bytes that were written or appended"},
         "age": {**_WHOLE, "description": "seconds since the change"},
         "client": _CLIENT,
-    }
+    },
+    date={**_MODIFIED, "description": "by the cluster's clock; `since` and `until` take it. A watch leaves it out"},
+    renamed_from={"type": ["string", "null"], "description": "for a rename's write: the old path, if it is known"},
+    renamed_to={"type": ["string", "null"], "description": "for a rename's deletion: the new path, if it is known"},
 )
 _SERVER: Final = _object(
     {
@@ -347,7 +351,15 @@ _PARAMETERS: Final[Json] = {
     "since": _required("since", "The first change to take back: a version, a date, or an age like 2h.", _WHEN_OR_AGE),
     "until": _query("until", "The last change to take back; by default the latest.", _WHEN_OR_AGE),
     "by": _query("by", "Only the changes of this user, or on a cluster without users, of this client.", _USER_NAME),
-    "only_deletes": _query("only_deletes", "Only deletions.", _BOOLEAN),
+    "only_deletes": _query("only_deletes", "Only deletions. A rename is none.", _BOOLEAN),
+    "listed_since": _query(
+        "since",
+        "The first change: a version, a date, or an age like 2h. With this, `until` or `by`, the list has what "
+        "POST /undo selects, so `prefix` is a file, or a folder with its final slash.",
+        _WHEN_OR_AGE,
+    ),
+    "listed_until": _query("until", "The last change; by default the latest.", _WHEN_OR_AGE),
+    "change_limit": _query("limit", "How many changes to return at most.", _WHOLE),
     "skip_changed": _query("skip_changed", "Leave the files alone that are in the way, and do the rest.", _BOOLEAN),
     "allow_loss": _query("allow_loss", "Go ahead even if something would be lost for good.", _BOOLEAN),
     "undo_dry_run": _query("dry_run", "Change nothing, and return the `plan`.", _BOOLEAN),
@@ -484,7 +496,14 @@ _RULES: Final = _list_of(
     "rules", "Rule", {"is_admin": {**_BOOLEAN, "description": "whether you may change rules with this prefix"}}
 )
 _REMOVALS: Final = _object({"removed_versions": _WHOLE, "removed_bytes": _WHOLE})
-_TRUNCATED_AT: Final = {**_WHOLE, "description": "without from: changes before this version have left the history"}
+_CHANGES: Final = _list_of(
+    "changes",
+    "Change",
+    {},
+    next={**_WHOLE, "description": "if `limit` has cut the list short: the `from` of the next page"},
+    known_since={**_INSTANT, "description": "if earlier changes may be missing: from when on the list is complete"},
+    truncated_at={**_WHOLE, "description": "the version of `known_since`"},
+)
 _LEFT_OUT: Final[Json] = {
     "expired": {**_WHOLE, "description": "how many files aren't restored because they have expired"},
     "blocked": {**_WHOLE, "description": "how many files aren't restored because a lock is in the way"},
@@ -706,10 +725,10 @@ _OPERATIONS: Final[Json] = {
         "504",
     ),
     "GET /log listChanges": _operation(
-        "List changes, oldest first",
-        {"200": _ok("The changes.", _list_of("changes", "Change", {}, truncated_at=_TRUNCATED_AT))},
+        "List changes from the history and from kept versions, oldest first",
+        {"200": _ok("The changes.", _CHANGES)},
         "410",
-        parameters=("from", "to", "prefix", "client"),
+        parameters=("from", "to", "prefix", "client", "listed_since", "listed_until", "by", "change_limit"),
     ),
     "GET /log/{version} readChange": _operation(
         "Read what a change wrote", {"200": _ok("The content.", _ANYTHING, "ETag")}, "404", "410"

@@ -17,10 +17,11 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.file_revert import Streamer
+from fileserver.client.history.changes import Mistake
 from fileserver.client.history.past import unknown_texts
 from fileserver.client.session import Reply, Upload
 from fileserver.client.undo.applying import Undo
-from fileserver.client.undo.planning import Mistake, UndoPlan, plan_undo
+from fileserver.client.undo.planning import UndoPlan, plan_undo
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import problems
 from fileserver.gateway.rest.arguments import author, checked_name, parameters, switch
@@ -55,8 +56,9 @@ class _Options(NamedTuple):
 async def undo(request: Request, upstream: Upstream) -> Response:
     """Take back the changes to a file or a folder in a period."""
     given = parameters(request, "prefix", "since", "until", "by", "only_deletes", *_SWITCHES)
-    mistake = _mistake_in(given)
+    mistake = mistake_in(given)
     upstream.author = author(request)
+    mistake = mistake._replace(undoer=upstream.author.name)
     session = _Session(upstream)
     work = partial(_undo, mistake, _Options(*(switch(given, name) for name in _SWITCHES)), session)
     try:
@@ -70,7 +72,8 @@ async def undo(request: Request, upstream: Upstream) -> Response:
         return response
 
 
-def _mistake_in(given: Mapping[str, bytes]) -> Mistake:
+def mistake_in(given: Mapping[str, bytes]) -> Mistake:
+    """Return the changes that the parameters select. Raises Problem."""
     if "prefix" not in given:
         why = "the parameter prefix is missing; give a file, a folder with its final slash, or nothing for all files"
         raise Problem(HTTPStatus.BAD_REQUEST, why)

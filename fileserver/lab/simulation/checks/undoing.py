@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from itertools import takewhile
+from itertools import groupby, takewhile
 from typing import Final, NamedTuple
 
 import attrs
@@ -39,6 +39,7 @@ class Change(NamedTuple):
     the history has dropped the details of a lock, it no longer shows that the lock has removed a file."""
     is_transient: bool = False
     """Whether its transaction has changed the file again."""
+    is_moved_away: bool = False
 
     @property
     def is_deletion(self) -> bool:
@@ -104,7 +105,7 @@ class UndoChecker:
         ends = [each[-1] for each in self._model.transactions if self._known_version < each[-1] < planned_before]
         complaints = []
         for now in (self._known_version, *ends):
-            judge = _Judge(self._model, self._selection, changes, made, now, self._known_index)
+            judge = _Judge(self._model, self._selection, changes, made, now, self._known_index, self._client)
             complaints.append(next(judge.complaints(ending), None))
             if complaints[-1] is None:
                 return
@@ -132,6 +133,7 @@ class _Judge:
     _made: dict[bytes, int]
     _now: int
     _known_index: int
+    _client: bytes
 
     def complaints(self, ending: Ending | None) -> Iterator[str]:
         """Yield what is wrong, as the rest of a sentence."""
@@ -149,7 +151,11 @@ class _Judge:
 
     def _selected(self, name: bytes) -> list[Change]:
         changes = self._changes.get(name, []) if self._selection.covers(name) else []
-        return [each for each in changes if self._selection.selects(each, self._now)]
+        selected = [each for each in changes if self._selection.selects(each, self._now)]
+        if not self._selection.only_deletes:
+            return selected
+        # A rename is no deletion, unless the history has dropped the half that shows that it was a rename.
+        return [each._replace(may_be_unrecorded=True) if each.is_moved_away else each for each in selected]
 
     def _beginnings(self, name: bytes) -> list[Change]:
         """Return the first change to take back. If that may be unrecorded, add those that could take its place."""
@@ -158,6 +164,26 @@ class _Judge:
         transactions = {each.transaction for each in doubtful}
         first_certain = selected[len(doubtful) :][:1]
         return [each for each in self._changes.get(name, []) if each.transaction in transactions] + first_certain
+
+    def _wanted_changes(self, name: bytes, first: Change, end: int) -> list[Change]:
+        """Return the recorded `_later_changes` before a version, without those that have left nothing to keep."""
+        changes = [each for each in self._changes[name] if first.version <= each.version < end and not each.is_expiry]
+        recorded = [each for each in changes if not each.may_be_unrecorded]
+        # The server sees all changes in the history, and only the recorded ones under a rule.
+        in_history, in_rows = ({*self._without_detours(each, first)} for each in (changes, recorded))
+        return [each for each in recorded if each.version in in_history & in_rows]
+
+    def _without_detours(self, changes: Sequence[Change], first: Change) -> Iterator[int]:
+        """Yield the versions that have to stay, except runs that end where they began, or where the undo does."""
+        previous = first
+        for is_selected, group in groupby(changes, lambda each: self._selection.selects(each, self._now)):
+            run = [*group]
+            last = run[-1]
+            is_own = last.author in (self._client, previous.author) and last.transaction != run[0].transaction
+            is_harmless = _is_back_at(last.after, first.before) or (is_own and _is_back_at(last.after, previous.after))
+            if not is_selected and not is_harmless:
+                yield from (each.version for each in run if each is not first)
+            previous = last
 
     def _later_changes(self, name: bytes, first: Change) -> list[Change]:
         """Return the changes that have to stay, although they came after the first one to take back."""
@@ -178,8 +204,8 @@ class _Judge:
             # A condition can only require that a file is missing, and not that it has been missing all along.
             last = version if replaced.version else self._now + 1
             beginnings = [each for each in self._beginnings(name) if _is_back_at(left, each.before)]
-            later = self._later_changes(name, (beginnings or selected[:1])[-1])
-            lost = [each.version for each in later if each.version < last and not each.may_be_unrecorded]
+            wanted = (self._wanted_changes(name, each, last) for each in beginnings or selected[:1])
+            lost = [each.version for each in min(wanted, key=len)]
             faults[f"overwrites the later changes {lost} of"] = bool(lost)
             faults[f"doesn't restore the state before change {selected[0].version} of"] = not beginnings
             faults["destroys the only copy of"] = self._is_only_copy(replaced, selected)
@@ -218,8 +244,8 @@ class _Judge:
     def _must_be_skipped(self, name: bytes) -> bool:
         """Return whether a file was certainly in the way when the undo began."""
         first = self._selected(name)[0]
-        has_conflict = any(each.version <= self._now for each in self._later_changes(name, first))
-        is_recorded = not any(each.may_be_unrecorded for each in self._changes[name])
+        has_conflict = bool(self._wanted_changes(name, first, self._now + 1))
+        is_recorded = not any(each.may_be_unrecorded for each in (*self._changes[name], first))
         return has_conflict and is_recorded and not self._needs_nothing(name)
 
     def _may_be_kept_as_copy(self, name: bytes) -> bool:
@@ -289,9 +315,9 @@ def _changes_in(model: FilesModel) -> dict[bytes, list[Change]]:
             if before.version or after.version:
                 is_expiry = what is EventKind.EXPIRE
                 is_displaced = bool(left.version) and not after.version
-                _add(
-                    changes[name], Change(version, transaction, client, is_expiry, before, after, source, is_displaced)
-                )
+                change = Change(version, transaction, client, is_expiry, before, after, source, is_displaced)
+                is_moved_away = change.is_deletion and before.version in model.moved
+                _add(changes[name], change._replace(is_moved_away=is_moved_away))
     return dict(changes)
 
 

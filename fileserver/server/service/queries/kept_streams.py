@@ -10,7 +10,16 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.access.users import Rights
-from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage, StreamItem, UndoPage, VersionPage
+from fileserver.model.answers import (
+    ChangePage,
+    FilePage,
+    FoundInstant,
+    Removals,
+    RulePage,
+    StreamItem,
+    UndoPage,
+    VersionPage,
+)
 from fileserver.model.commands import SetRule
 from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
@@ -20,6 +29,7 @@ from fileserver.model.names import path_of
 from fileserver.model.queries import (
     FindInstant,
     ListAllVersions,
+    ListChanges,
     ListFiles,
     ListRules,
     ListVersions,
@@ -32,6 +42,7 @@ from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.protected import with_retention_date
 from fileserver.store.queries.rule_changes import removed_by, rule_after
+from fileserver.store.queries.undo.lister import Lister
 from fileserver.store.queries.undo.planner import Planner
 from fileserver.store.refused import Refused
 from fileserver.store.store import Store
@@ -42,6 +53,8 @@ _STEPS: Final = 40
 """How many versions, names or rules a page looks at, if its slice of time allows."""
 _STEP_COST: Final = 10 * ITEM_COST
 """The least that a step costs. The scheduler measures the rest."""
+_CHANGES: Final = 100
+_CHANGE_COST: Final = 4 * ITEM_COST
 _NO_VERSIONS: Final = VersionPage((), 0)
 """Lets other connections have their turns during a search."""
 
@@ -207,6 +220,16 @@ class KeptStreams:
             self._charge(len(some))
             yield UndoPage([each for each in some if each is not None])
         yield UndoPage((), planner.scope)
+        return None
+
+    def changes(self, query: ListChanges, rights: Rights) -> Pages:
+        """List the changes in a period."""
+        lister = Lister(self._store, query, self._prefixes, rights.read, (self._clock_us, self._date_us))
+        steps = lister.changes()
+        while some := self._scheduler.take(steps, _CHANGES):
+            self._account.cost += len(some) * _CHANGE_COST
+            yield ChangePage([each for each in some if each is not None])
+        yield ChangePage((), lister.scope)
         return None
 
     def rules(self, query: ListRules, rights: Rights) -> Pages:

@@ -31,6 +31,7 @@ from fileserver.model.queries import (
     Dump,
     FindInstant,
     ListAllVersions,
+    ListChanges,
     ListFiles,
     ListRules,
     ListVersions,
@@ -41,6 +42,7 @@ from fileserver.model.queries import (
     UserQuery,
 )
 from fileserver.model.settings import ClusterSettings
+from fileserver.model.values import replace
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
@@ -83,6 +85,7 @@ _TITLES: Final = {
     ListFiles: "list",
     Dump: "dump",
     Log: "log",
+    ListChanges: "log",
     ListVersions: "versions",
     ListAllVersions: "versions",
     FindInstant: "instant",
@@ -94,7 +97,7 @@ _TITLES: Final = {
 _T = TypeVar("_T")
 Stream: TypeAlias = Generator[StreamItem | Error | None, None, None]
 _Collected: TypeAlias = (
-    ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule | PreviewUndo
+    ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule | PreviewUndo | ListChanges
 )
 
 
@@ -109,11 +112,13 @@ def _dumped_prefixes(rights: Rights, query: Dump) -> tuple[Name, ...]:
 
 
 def _subject_of(query: _Collected | Dump) -> Name:
-    return query.name if isinstance(query, ListVersions | FindInstant | PreviewRule | PreviewUndo) else query.prefix
+    if isinstance(query, ListVersions | FindInstant | PreviewRule | PreviewUndo | ListChanges):
+        return query.name
+    return query.prefix
 
 
 def _is_about_one_file(query: _Collected | Dump) -> bool:
-    if isinstance(query, FindInstant | PreviewUndo):
+    if isinstance(query, FindInstant | PreviewUndo | ListChanges):
         return not query.is_prefix
     return isinstance(query, ListVersions) or (isinstance(query, Dump) and query.version > 0)
 
@@ -171,7 +176,9 @@ class Streams:
             yield IMPORTING
         elif not (prefixes := self._permitted(caller, query)):
             yield self._denial(caller, query)
-        elif not isinstance(query, Log | ListRules) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
+        elif not isinstance(query, Log | ListChanges | ListRules) and (
+            error := (yield from self._wait_for_expiry(caller, prefixes))
+        ):
             yield error
         elif isinstance(query, Dump):
             yield from self._dumped(caller, query)
@@ -232,9 +239,16 @@ class Streams:
             case PreviewRule():
                 return kept.preview(query)
             case PreviewUndo():
-                return kept.preview_undo(query, self._access.rights(caller))
+                return kept.preview_undo(self._with_undoer(caller, query), self._access.rights(caller))
+            case ListChanges():
+                return kept.changes(query, self._access.rights(caller))
             case _:
                 assert_never(query)
+
+    def _with_undoer(self, caller: Caller, query: PreviewUndo) -> PreviewUndo:
+        """Name the author that the undo's changes will have. As for those, a user's name takes precedence."""
+        own_name = b"" if caller.author is None else caller.author.name
+        return replace(query, undoer=self._access.user_of(caller) or query.undoer or own_name)
 
     def _wait_for_expiry(self, caller: Caller, prefixes: tuple[Name, ...]) -> Generator[None, None, Error | None]:
         """Wait until the store has removed the files that are due. Those that fall due later have one second left."""

@@ -61,7 +61,7 @@ class TimelineFinder:
         first = timeline.first
         if first is None or timeline.conflict is not None:
             return False
-        return any(gap.start.version > first.began.version for gap in self._state.kept.rules.own_gaps(name))
+        return from_rows.has_gap_after(self._state, name, first)
 
     def recent_timelines(self) -> Generator[None, None, dict[Name, Timeline]]:
         """Return the changes that the history has, and search it if that hasn't been done."""
@@ -105,7 +105,7 @@ class TimelineFinder:
 
     def _add(self, step: FileStep, timeline: Timeline) -> None:
         timeline.add_earlier(step, self._period)
-        is_change = (step.before or step.after) and not step.is_expiry
+        is_change = step.is_change and not step.is_expiry
         if is_change and step.author not in self.authors and self._period.contains(step.began):
             self.authors = with_author(self.authors, step.author)
 
@@ -125,5 +125,5 @@ def _one_per_transaction(steps: Iterable[_Found]) -> Iterator[_Found]:
             transaction = step.began.version
         else:
             yield None
-        merged[name] = merged.get(name, step)._replace(before=step.before, change=step.change)
+        merged[name] = merged.get(name, step)._replace(before=step.before, change=step.change, target=step.target)
     yield from merged.items()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 import attrs
@@ -30,6 +30,20 @@ class _Written(NamedTuple):
     modified_us: int = 0
 
 
+_NOT_WRITTEN: Final = _Written()
+
+
+def _current(state: State, name: Name) -> _Written:
+    file = state.table.get(name)
+    return _NOT_WRITTEN if file is None else _Written(file.version, is_lock(file), file.modified_us)
+
+
+def _replaced_by(history: History, change: int) -> _Written:
+    version, _, modified_us, packed = history.replaced[change]
+    was_lock = bool(packed) and is_lock(File(version, 0, 0, b"", unpack_attributes(packed)), UNRECORDED)
+    return _Written(version, was_lock, modified_us)
+
+
 def instant_of(history: History, event: Event, modified_us: int = 0) -> Instant:
     """Return when a change's transaction began. ``modified_us`` is the date of the content that it left, if known."""
     date_us = history.dates.recorded_us(event.version)
@@ -42,6 +56,82 @@ def instant_of(history: History, event: Event, modified_us: int = 0) -> Instant:
 def _lineage_of(history: History, version: int) -> int:
     slot, _ = history.slot_of(version)
     return slot.lineage if isinstance(slot, OneChange) else 0
+
+
+@attrs.define
+class StepReader:
+    """Turns events into steps. Both halves of a rename refer to one lineage, which is how it pairs them."""
+
+    _state: State
+    _transaction: int = 0
+    """The first version of the transaction that the next two fields describe."""
+    _taken: dict[int, list[int]] = attrs.Factory(dict)
+    """The changes that took each lineage from a file."""
+    _given: dict[int, list[int]] = attrs.Factory(dict)
+    """The changes that gave each of those lineages to a file."""
+
+    def single_step(self, event: Event, *, with_details: bool) -> FileStep:
+        """Return any one change. Only ``with_details`` does it search for the version's date, and for a lock's mark."""
+        history = self._state.history
+        written = _NOT_WRITTEN
+        if with_details and event.kind not in _REMOVALS:
+            written = _current(self._state, event.name)
+            if written.version != event.version:
+                written = _replaced_by(history, next(search.changes_replacing(history, event.name, event.version), 0))
+        return self.step(event, written, _replaced_by(history, event.version))
+
+    def step(self, event: Event, written: _Written, replaced: _Written) -> FileStep:
+        """Return a change, given the version that it has left and the one that it has replaced."""
+        history = self._state.history
+        before = 0 if replaced.is_lock else replaced.version
+        if event.version < history.first_with_content:
+            before = LOST_VERSION
+        began = instant_of(history, event, written.modified_us)
+        if event.kind is EventKind.DELETE:
+            target = self._target_of(event, began.version)
+            return FileStep(began, event.client, before, 0, change=event.version, target=target)
+        if event.kind is EventKind.EXPIRE or written.is_lock:
+            is_expiry = event.kind is EventKind.EXPIRE
+            return FileStep(began, event.client, before, 0, is_expiry=is_expiry, change=event.version)
+        source = self._source_of(event, began.version)
+        return FileStep(began, event.client, before, event.version, source=source, change=event.version)
+
+    def _source_of(self, event: Event, transaction: int) -> Name | None:
+        """Return the name from which a change has moved its file."""
+        lineage = _lineage_of(self._state.history, event.version)
+        if not lineage:
+            return None
+        self._read(transaction)
+        return self._other_name(event, self._taken.get(lineage, ()))
+
+    def _target_of(self, event: Event, transaction: int) -> Name | None:
+        """Return the name to which a deleted file has moved. A rename writes that name first."""
+        in_lineage = self._state.history.replaced.in_lineages.get(event.version)
+        if in_lineage is None:
+            return None
+        self._read(transaction)
+        writes = self._given.get(in_lineage[0], [])
+        return self._other_name(event, (change for change in reversed(writes) if change < event.version))
+
+    def _other_name(self, event: Event, changes: Iterable[int]) -> Name | None:
+        history = self._state.history
+        names = (history.change(change).name for change in changes if change >= history.first_version)
+        return next((name for name in names if name != event.name), None)
+
+    def _read(self, transaction: int) -> None:
+        if self._transaction == transaction:
+            return
+        history = self._state.history
+        versions = range(max(transaction, history.first_version), history.transactions.end_of(transaction) + 1)
+        in_lineages = history.replaced.in_lineages
+        self._transaction = transaction
+        self._taken = {}
+        self._given = {}
+        for change in filter(in_lineages.__contains__, versions):
+            self._taken.setdefault(in_lineages[change][0], []).append(change)
+        for change in versions if self._taken else ():
+            if (lineage := _lineage_of(history, change)) in self._taken:
+                self._given.setdefault(lineage, []).append(change)
 
 
 @attrs.define
@@ -59,9 +149,7 @@ class HistorySteps:
     """After the iteration: whether the history has reached back to the beginning of the period."""
     _written: dict[Name, _Written] = attrs.Factory(dict)
     _doubtful: dict[Name, FileStep] = attrs.Factory(dict)
-    _renames_in: int = 0
-    _renames: dict[int, list[int]] = attrs.Factory(dict)
-    """For the transaction that begins with `_renames_in`: the changes that took each lineage from a file."""
+    _reader: StepReader = attrs.Factory(lambda self: StepReader(self._state), takes_self=True)
 
     def __iter__(self) -> Iterator[tuple[Name, FileStep] | None]:
         yield from self._since_period_began()
@@ -134,42 +222,6 @@ class HistorySteps:
         return is_known or self._is_before_period(history.first_version)
 
     def _step(self, event: Event) -> FileStep:
-        history = self._state.history
-        written = self._written.get(event.name) or self._current(event.name)
-        if written.version != event.version:
-            written = _Written()
-        replaced = history.replaced[event.version]
-        old = File(replaced.version, 0, 0, b"", unpack_attributes(replaced.packed_attributes))
-        was_lock = is_lock(old, UNRECORDED)
-        self._written[event.name] = _Written(replaced.version, was_lock, replaced.modified_us)
-        before = 0 if was_lock else replaced.version
-        if event.version < history.first_with_content:
-            before = LOST_VERSION
-        began = instant_of(history, event, written.modified_us)
-        if event.kind in _REMOVALS or written.is_lock:
-            return FileStep(
-                began, event.client, before, 0, is_expiry=event.kind is EventKind.EXPIRE, change=event.version
-            )
-        source = self._source_of(event, began.version)
-        return FileStep(began, event.client, before, event.version, source=source, change=event.version)
-
-    def _current(self, name: Name) -> _Written:
-        file = self._state.table.get(name)
-        return _Written() if file is None else _Written(file.version, is_lock(file), file.modified_us)
-
-    def _source_of(self, event: Event, first_version: int) -> Name | None:
-        """Return the name from which a change has moved its file. Both halves of a rename refer to one lineage."""
-        history = self._state.history
-        lineage = _lineage_of(history, event.version)
-        if not lineage:
-            return None
-        if self._renames_in != first_version:
-            transaction = range(first_version, history.transactions.end_of(first_version) + 1)
-            in_lineages = history.replaced.in_lineages
-            self._renames = {}
-            for change in filter(in_lineages.__contains__, transaction):
-                self._renames.setdefault(in_lineages[change][0], []).append(change)
-            self._renames_in = first_version
-        changes = filter(history.first_version.__le__, self._renames.get(lineage, ()))
-        former_names = (history.change(change).name for change in changes)
-        return next((name for name in former_names if name != event.name), None)
+        written = self._written.get(event.name) or _current(self._state, event.name)
+        replaced = self._written[event.name] = _replaced_by(self._state.history, event.version)
+        return self._reader.step(event, written if written.version == event.version else _NOT_WRITTEN, replaced)

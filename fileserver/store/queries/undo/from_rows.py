@@ -7,7 +7,7 @@ from itertools import compress
 
 import attrs
 
-from fileserver.model.files import Name
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE
@@ -38,6 +38,18 @@ def changed_names(leaf: Leaf, period: Period) -> Iterator[Name]:
     return compress(leaf.names, map(since_us.__le__, map(max, began, ended)))
 
 
+def begun_in(leaf: Leaf, period: Period, ids: range) -> list[tuple[int, Name]]:
+    """Return the ids and names of the rows that have begun in a period, as far as they have one of these ids."""
+    own_ids = leaf.column("id")
+    if max(own_ids) < ids.start or min(own_ids) >= ids.stop:
+        return []
+    dates = leaf.column("since_us")
+    if period.query.since_is_date and max(dates) < period.query.since:
+        return []
+    rows = compress(zip(own_ids, leaf.names, leaf.column("since"), dates, strict=True), map(ids.__contains__, own_ids))
+    return [(row_id, name) for row_id, name, since, date_us in rows if period.contains(Instant(since, date_us))]
+
+
 @attrs.define
 class RowSteps:
     """The changes of one file since a period began, newest first."""
@@ -55,11 +67,11 @@ class RowSteps:
         later = None
         for row in self._index.rows_of(self._name, reverse=True):
             if later is not None and row.until == later.since:
-                yield self._step(row, later)
+                yield step_of(self._state, row, later)
             else:
                 if later is not None:
                     self.is_unbroken = False
-                    yield self._step(None, later)
+                    yield step_of(self._state, None, later)
                 if row.until:  # A lock has replaced the row, or the next row has been removed.
                     self.is_unbroken = False
                     ended = Instant(row.until, row.until_us)
@@ -72,36 +84,53 @@ class RowSteps:
             later = row
         self.is_unbroken = False
         if later is not None:
-            yield self._step(None, later)
+            yield step_of(self._state, None, later)
 
-    def _step(self, replaced: Row | None, row: Row) -> FileStep:
-        before = _version_in(replaced)
-        if not row.flags & TOMBSTONE:
-            return FileStep(row.began, row.client, before, row.version, source=self._source_of(replaced, row))
-        # The tombstone of a rename gets the mark too, once the file has expired under its new name.
-        is_rename = replaced is not None and replaced.rename in (RENAMED_AWAY, RENAMED_OVER)
-        return FileStep(row.began, row.client, before, 0, is_expiry=EXPIRED_MARK in row.attributes and not is_rename)
 
-    def _source_of(self, replaced: Row | None, row: Row) -> Name | None:
-        """Return the name from which a row's file has moved, if it has."""
-        state = self._state
-        if row.flags & KEPT:
-            file = row.file()
-        else:
-            current = state.table.get(row.name)
-            if current is None:  # The file has been deleted during the search.
-                return None
-            file = current
-        is_edit = replaced is not None and replaced.flags & KEPT and replaced.identity == file.identity
-        if is_edit or file.identity >= row.since:
-            return None
-        found = state.kept.former_names.renamed.before(file)
-        if found is not None:
-            row_id, name = found
-            former = state.kept.find(name, row_id)
-            if former is not None and former.until == row.since:
-                return name
-        return UNKNOWN_SOURCE
+def step_of(state: State, replaced: Row | None, row: Row) -> FileStep:
+    """Return the change that has begun a row."""
+    before = _version_in(replaced)
+    if not row.flags & TOMBSTONE:
+        return FileStep(row.began, row.client, before, row.version, source=_source_of(state, replaced, row))
+    # The tombstone of a rename gets the mark too, once the file has expired under its new name.
+    if replaced is not None and replaced.rename in (RENAMED_AWAY, RENAMED_OVER):
+        return FileStep(row.began, row.client, before, 0, target=UNKNOWN_SOURCE)
+    return FileStep(row.began, row.client, before, 0, is_expiry=EXPIRED_MARK in row.attributes)
+
+
+def file_in(state: State, row: Row) -> File | None:
+    """Return the file of a kept or current row. It is None if the file has been deleted during the search."""
+    return row.file() if row.flags & KEPT else state.table.get(row.name)
+
+
+def _source_of(state: State, replaced: Row | None, row: Row) -> Name | None:
+    """Return the name from which a row's file has moved, if it has."""
+    file = file_in(state, row)
+    if file is None:
+        return None
+    is_edit = replaced is not None and replaced.flags & KEPT and replaced.identity == file.identity
+    if is_edit or file.identity >= row.since:
+        return None
+    found = state.kept.former_names.renamed.before(file)
+    if found is not None:
+        row_id, name = found
+        former = state.kept.find(name, row_id)
+        if former is not None and former.until == row.since:
+            return name
+    return UNKNOWN_SOURCE
+
+
+def target_of(state: State, renamed: Row) -> Name:
+    """Return the next name of a version that a rename has ended, or `UNKNOWN_SOURCE`."""
+    found = state.kept.former_names.renamed.after(renamed)
+    if found is not None:
+        return found[1]
+    return state.table.name_of(renamed.identity) or UNKNOWN_SOURCE
+
+
+def has_gap_after(state: State, name: Name, step: FileStep) -> bool:
+    """Return whether a version of a file that came after a change has been removed."""
+    return any(gap.start.version > step.began.version for gap in state.kept.rules.own_gaps(name))
 
 
 def _version_in(row: Row | None) -> int:

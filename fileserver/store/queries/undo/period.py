@@ -26,6 +26,13 @@ class FileStep(NamedTuple):
     """If it is a rename: the former name, or `UNKNOWN_SOURCE`."""
     change: int = 0
     """Its own version, if it was read from the history."""
+    target: Name | None = None
+    """If it is the deletion that a rename makes: the new name, or `UNKNOWN_SOURCE`."""
+
+    @property
+    def is_change(self) -> bool:
+        """False for the work of a lock, and for S3's delete marker for a missing file."""
+        return bool(self.before or self.after)
 
 
 @attrs.frozen
@@ -66,6 +73,7 @@ class Period:
         """Return whether a change is to be taken back."""
         if step.is_expiry and (self.query.by is not None or self.query.only_deletes):
             return False
-        if self.query.only_deletes and step.after:
+        is_rename = step.target is not None and not self.query.is_strict
+        if self.query.only_deletes and (step.after or is_rename):
             return False
         return self.includes(step.began, step.author)

@@ -20,15 +20,12 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.queries import PreviewUndo
-from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo import from_rows
 from fileserver.store.queries.undo.finder import TimelineFinder
 from fileserver.store.queries.undo.period import Period
+from fileserver.store.queries.undo.selection import Selection
 from fileserver.store.queries.undo.verdicts import judge
 from fileserver.store.state import State
-from fileserver.store.tables.kept.leaf import Leaf
-
-_LEAVES_AT_ONCE: Final = 50
 
 
 class Planner:
@@ -42,25 +39,28 @@ class Planner:
         self._query: Final = query
         self._prefixes: Final = prefixes
         self._readable: Final = readable
-        self._index: Final = state.kept.index.copy()
-        self._period = Period(query, 0, state.version)
+        self._selection: Final = Selection(state, query, prefixes, is_prefix=query.is_prefix)
         self.scope = UndoScope()
         """What holds for all files, once `plan` has finished."""
 
+    @property
+    def _period(self) -> Period:
+        return self._selection.period
+
     def plan(self) -> Iterator[Reversal | None]:
         """Yield the reversal of each affected file, and None after each step that finds none."""
-        if not self._query.since_is_date:
-            self._period = Period(self._query, (yield from self._first_version()), self._period.now)
+        yield from self._selection.find_beginning()
         if not self._query.until:  # The client only asks where a transaction begins.
             self.scope = UndoScope(self._period.first_version)
             return
-        finder = TimelineFinder(self._state, self._index, self._period, self._prefixes)
+        finder = TimelineFinder(self._state, self._selection.index, self._period, self._prefixes)
         names: dict[Name, None] = {}
-        for count, leaf in enumerate(self._leaves(), 1):
-            names |= dict.fromkeys(from_rows.changed_names(leaf, self._period))
-            if not count % _LEAVES_AT_ONCE:
+        for leaf in self._selection.leaves():
+            if leaf is None:
                 yield None
-        named_gaps, nameless_gaps = self._gaps()
+            else:
+                names |= dict.fromkeys(from_rows.changed_names(leaf, self._period))
+        named_gaps, nameless_gaps = self._selection.gaps()
         if named_gaps or nameless_gaps or self._limits_versions():
             names |= dict.fromkeys((yield from finder.recent_timelines()))
             names |= dict.fromkeys(name for name, _ in named_gaps)
@@ -68,39 +68,12 @@ class Planner:
             yield (yield from self._reversal_of(name, finder))
         unknown_prefixes: dict[Name, None] = {}
         if not finder.is_history_complete:
-            named_gaps, nameless_gaps = self._gaps()  # Versions may have been removed during the search.
+            named_gaps, nameless_gaps = self._selection.gaps()  # Versions may have been removed during the search.
             for name in dict.fromkeys(name for name, _ in named_gaps if name not in names):
                 yield Reversal(name, UndoVerdict.UNKNOWN)
             unknown_prefixes = dict.fromkeys(prefix for prefix, _ in nameless_gaps)
         known_since = self._known_since([gap for _, gap in (*named_gaps, *nameless_gaps)])
         self.scope = UndoScope(self._period.first_version, known_since, tuple(unknown_prefixes), finder.authors)
-
-    def _leaves(self) -> Iterator[Leaf]:
-        for prefix in self._prefixes:
-            yield from self._index.leaves_with(prefix) if self._query.is_prefix else self._index.leaves_of(prefix)
-
-    def _first_version(self) -> Generator[None, None, int]:
-        """Return the first version of the transaction with which the period begins."""
-        history = self._state.history
-        version = self._query.since
-        if history.limit_bytes and history.transactions.end_of(version) >= history.first_version:
-            return history.transactions.start_of(version)
-        first = version
-        for count, leaf in enumerate(self._leaves(), 1):
-            first = min(first, from_rows.start_of_transaction(leaf, version))
-            if not count % _LEAVES_AT_ONCE:
-                yield None
-        return first
-
-    def _gaps(self) -> tuple[list[tuple[Name, Gap]], list[tuple[Name, Gap]]]:
-        """Return what the rows lack for the period: the gaps of single files, and those of whole prefixes."""
-        named, nameless = Past(self._state).all_gaps(self._prefixes)
-        if not self._query.is_prefix:
-            name = self._query.name
-            named = [(each, gap) for each, gap in (*named, *nameless) if each == name]
-            nameless = []
-        is_relevant = self._period.is_obscured_by
-        return [each for each in named if is_relevant(each[1])], [each for each in nameless if is_relevant(each[1])]
 
     def _limits_versions(self) -> bool:
         """Return whether a rule may have removed temporary files, which leave no gap."""
@@ -126,7 +99,7 @@ class Planner:
         """Return whether a single file's source has a change that stays. In a folder, the client sees that itself."""
         if self._query.is_prefix or source == UNKNOWN_SOURCE:
             return False
-        finder = TimelineFinder(self._state, self._index, self._period, (source,))
+        finder = TimelineFinder(self._state, self._selection.index, self._period, (source,))
         timeline = yield from finder.timeline_of(source)
         return timeline is None or timeline.is_interleaved
 

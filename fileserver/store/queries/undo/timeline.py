@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -11,6 +11,20 @@ from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE
 from fileserver.store.queries.undo.period import FileStep, Period
 
 SOURCES_MAX: Final = 8
+DETOURS_MAX: Final = 16
+
+
+class Detour(NamedTuple):
+    """Consecutive changes that have to stay, after one to take back. Expiries don't count."""
+
+    selected: FileStep
+    """The change to take back."""
+    departure: FileStep
+    """The step after that, which may be an expiry."""
+    first: FileStep
+    last: FileStep
+    following: FileStep | None
+    """The step after `last`, if there is one."""
 
 
 @attrs.define
@@ -34,27 +48,41 @@ class Timeline:
     changes: int = 0
     authors: tuple[bytes, ...] = ()
     sources: tuple[Name, ...] = ()
+    detours: tuple[Detour, ...] = ()
+    """All changes after `first` that have to stay, newest first. One more than `DETOURS_MAX` means too many."""
+    _open_detour: tuple[FileStep, FileStep | None] | None = None
+    """The `last` and `following` of a detour whose beginning is yet to come."""
     _builds_on_others: bool = False
     _oldest_to_stay: FileStep | None = None
     _oldest_removal: FileStep | None = None
 
     def add_earlier(self, step: FileStep, period: Period) -> None:
         """Add the change before the previous one."""
-        if not step.before and not step.after:  # The work of a lock, or S3's delete marker for a missing file.
+        if not step.is_change:
             return
         if self.takes_last_only and self.first is not None:
             return
         if self.newest is None:
             self.newest = step
         precedes_selected = self.first is not None and self.oldest is self.first
+        later = self.oldest
         self.oldest = step
         if not step.after:
             self._oldest_removal = step
         if period.selects(step):
+            self._close_detour(step, later)
             self._take_back(step)
         elif not step.is_expiry:
+            self._open_detour = self._open_detour or (step, later)
             self._oldest_to_stay = step
             self._builds_on_others |= precedes_selected and bool(step.after)
+
+    def _close_detour(self, selected: FileStep, departure: FileStep | None) -> None:
+        if self._open_detour is not None and len(self.detours) <= DETOURS_MAX:
+            assert departure is not None, "the detour has come after the selected change"
+            assert self._oldest_to_stay is not None, "the detour has a change"
+            self.detours += (Detour(selected, departure, self._oldest_to_stay, *self._open_detour),)
+        self._open_detour = None
 
     def _take_back(self, step: FileStep) -> None:
         self.is_interleaved = self._builds_on_others

@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import NamedTuple
 
-from fileserver.model.attributes.metadata import after_overwrite
-from fileserver.model.attributes.metadata_table import COPY, Origin, attributes_after
-from fileserver.model.files import Attributes, File, Name
+from fileserver.model.attributes.metadata_table import Origin
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock
-from fileserver.store.content.medium import is_equal
+from fileserver.store.queries.undo.detours import HARMLESS, Earlier, Likeness, compare, condition_for, find_earlier
 from fileserver.store.queries.undo.from_history import instant_of
-from fileserver.store.queries.undo.period import FileStep, Period
-from fileserver.store.queries.undo.timeline import Timeline
+from fileserver.store.queries.undo.from_rows import has_gap_after
+from fileserver.store.queries.undo.period import Period
+from fileserver.store.queries.undo.timeline import DETOURS_MAX, Timeline
 from fileserver.store.state import State
-from fileserver.store.tables.history import search
-from fileserver.store.tables.history.replaced import LOST_VERSION
-from fileserver.store.tables.kept.row import KEPT, Row
 
 
 class _Deadline(Enum):
@@ -28,15 +24,6 @@ class _Deadline(Enum):
     YES = auto()
     NO = auto()
     UNKNOWN = auto()
-
-
-class _Earlier(NamedTuple):
-    """The version that a file returns to."""
-
-    file: File
-    """A kept version lacks its content, which may take long to rebuild."""
-    row: Row | None
-    """None if only the history has the version."""
 
 
 def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Reversal:
@@ -51,7 +38,7 @@ def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Rever
         sources=timeline.sources,
         is_interleaved=timeline.is_interleaved,
     )
-    earlier = _find_earlier(state, name, first)
+    earlier = find_earlier(state, name, first)
     if first.before and earlier is None:
         return reversal._replace(verdict=UndoVerdict.UNKNOWN)
     if earlier is not None and earlier.row is not None and is_lock(earlier.file, earlier.row.ttl_seconds):
@@ -63,39 +50,51 @@ def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Rever
         is_only_copy = _is_only_copy(state, current, timeline, period)
         reversal = reversal._replace(current=current.version, is_only_copy=is_only_copy)
     if _has_conflict(timeline, current):
-        changed_by = timeline.conflict.author if timeline.conflict else b""
-        reversal = reversal._replace(verdict=UndoVerdict.CHANGED, changed_by=changed_by)
+        reversal = _with_conflict(state, reversal, timeline, current, period)
     if earlier is None:
         return reversal._replace(verdict=UndoVerdict.SAME) if current is None else reversal
     return _bringing_back(state, reversal, earlier, current, timeline, period)
 
 
-def _find_earlier(state: State, name: Name, first: FileStep) -> _Earlier | None:
-    version = first.before
-    if version in (0, LOST_VERSION):
-        return None
-    row = state.kept.find(name, version)
-    if row is not None and row.flags & KEPT:
-        return _Earlier(row.file(), row)
-    history = state.history
-    if state.is_purged(name, version):
-        return None
-    among = range(first.change, first.change + 1)
-    file = history.file(version) or search.replaced_file(history, name, version, among)
-    if file is None or history.replaced[first.change].version != version:
-        return None
-    return _Earlier(history.replaced.with_details(file, first.change), None)
-
-
 def _has_conflict(timeline: Timeline, current: File | None) -> bool:
     """Return whether a change has to stay. That includes any change since the search for them began."""
+    return timeline.conflict is not None or _has_changed_meanwhile(timeline, current)
+
+
+def _has_changed_meanwhile(timeline: Timeline, current: File | None) -> bool:
     assert timeline.newest is not None, "there are changes"
-    current_version = 0 if current is None else current.version
-    return timeline.conflict is not None or current_version != timeline.newest.after
+    return (0 if current is None else current.version) != timeline.newest.after
+
+
+def _with_conflict(
+    state: State, reversal: Reversal, timeline: Timeline, current: File | None, period: Period
+) -> Reversal:
+    """Put a file in the way, unless the changes that have to stay have left nothing to keep."""
+    first = timeline.first
+    assert first is not None, "there are changes"
+    changed_by = timeline.conflict.author if timeline.conflict else b""
+    changed = reversal._replace(verdict=UndoVerdict.CHANGED, changed_by=changed_by)
+    is_all_known = len(timeline.detours) <= DETOURS_MAX and not has_gap_after(state, reversal.name, first)
+    if period.query.is_strict or not is_all_known or _has_changed_meanwhile(timeline, current):
+        return changed
+    assumed = []
+    for detour in reversed(timeline.detours):
+        condition = condition_for(state, reversal.name, detour, first, period.query.undoer or b"")
+        if condition is None:
+            return changed._replace(changed_by=detour.first.author)
+        if condition != HARMLESS:
+            assumed.append(condition)
+    rename = timeline.last_rename
+    # A moved file that was taken back and restored has a new identity, but is still the only copy.
+    if rename is not None and current is not None and timeline.detours[0].last.began.version > rename.began.version:
+        reversal = reversal._replace(is_only_copy=True)
+    if assumed:
+        return reversal._replace(assumed_copies=tuple(assumed), changed_by=changed_by)
+    return reversal._replace(is_interleaved=False)
 
 
 def _bringing_back(
-    state: State, reversal: Reversal, earlier: _Earlier, current: File | None, timeline: Timeline, period: Period
+    state: State, reversal: Reversal, earlier: Earlier, current: File | None, timeline: Timeline, period: Period
 ) -> Reversal:
     """Complete the reversal of a file that existed."""
     name = reversal.name
@@ -106,7 +105,7 @@ def _bringing_back(
     may_have_been_permanent = had_deadline is not _Deadline.YES
     may_have_had_deadline = had_deadline is not _Deadline.NO
     if current is not None:
-        reversal = _compared(state, reversal, earlier, current)
+        reversal = _compared(state, reversal, earlier, current, timeline)
         if reversal.verdict is UndoVerdict.SAME:
             return reversal._replace(may_gain_expiry=bool(current.deadline_us) and may_have_been_permanent)
     if _stays_expired(state, name, earlier, timeline, had_deadline):
@@ -127,32 +126,19 @@ def _bringing_back(
     return reversal._replace(drops_ttl=had_deadline is _Deadline.NO and earlier.row.ttl_seconds != FOREVER)
 
 
-def _compared(state: State, reversal: Reversal, earlier: _Earlier, current: File) -> Reversal:
+def _compared(state: State, reversal: Reversal, earlier: Earlier, current: File, timeline: Timeline) -> Reversal:
     """Note whether a file already has its earlier state."""
-    old = earlier.file
-    attributes = _restorable(old.attributes)
-    has_same_attributes = attributes == _restorable(current.attributes)
-    if not has_same_attributes and earlier.row is None and reversal.verdict is UndoVerdict.CHANGED:
-        # An earlier undo has preserved the owner and the mode.
-        preserved = after_overwrite(reversal.name, current.attributes, old.attributes)
-        has_same_attributes = _restorable(preserved) == _restorable(current.attributes)
-    if not has_same_attributes or old.size != current.size:
-        return reversal
-    content = old.content if earlier.row is None else state.kept.file_of(earlier.row).content
-    if is_equal(content, current.content):
+    may_be_undo = _has_conflict(timeline, current)
+    likeness = compare(state, reversal.name, earlier, Earlier(current, None), may_be_undo=may_be_undo)
+    if likeness is Likeness.SAME:
         return reversal._replace(verdict=UndoVerdict.SAME)
-    is_in_memory = type(content) is bytes and type(current.content) is bytes
-    return reversal._replace(may_be_same=not is_in_memory)
-
-
-def _restorable(attributes: Attributes) -> Attributes:
-    return attributes_after(COPY, attributes)
+    return reversal._replace(may_be_same=likeness is Likeness.UNREAD)
 
 
 # Expiry
 
 
-def _had_deadline(state: State, earlier: _Earlier, timeline: Timeline, period: Period) -> _Deadline:
+def _had_deadline(state: State, earlier: Earlier, timeline: Timeline, period: Period) -> _Deadline:
     assert timeline.first is not None, "there are changes"
     row = earlier.row
     if row is None:
@@ -173,7 +159,7 @@ def _had_deadline(state: State, earlier: _Earlier, timeline: Timeline, period: P
     return _Deadline.NO if timeline.first.is_expiry else _Deadline.UNKNOWN
 
 
-def _stays_expired(state: State, name: Name, earlier: _Earlier, timeline: Timeline, had_deadline: _Deadline) -> bool:
+def _stays_expired(state: State, name: Name, earlier: Earlier, timeline: Timeline, had_deadline: _Deadline) -> bool:
     """Return whether the earlier version has expired, or would have by now, through a deadline that it already had."""
     if earlier.row is not None:
         is_permanent = had_deadline is _Deadline.NO or earlier.row.ttl_seconds == FOREVER

@@ -137,6 +137,8 @@ def test_who_made_a_change(web: Web, path: str) -> None:
     assert (written.etag, appended.etag) == (f'"{first}"', f'"{second}"')
     assert third > second
     assert [change.pop("age") < 20 for change in changes] == [True] * 3
+    dates = [change.pop("date") for change in changes]
+    assert dates == sorted(dates)
     assert changes == [
         {"what": "write", "name": name, "path": name, "size": 3, "client": "anna"},
         {"what": "append", "name": name, "path": name, "size": 3, "client": "Zoë%20M"},

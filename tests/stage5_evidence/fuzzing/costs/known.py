@@ -79,7 +79,11 @@ KNOWN_COSTS: Final = (
     KnownCost("growth", "http GET /sizes", "it adds up the folder's files, and stops at SIZED_FILES_MAX"),
     KnownCost("growth", "set-quota", "it counts the files and uploads with its prefix, in slices"),
     KnownCost("growth", "preview-keep", "it visits each kept version with its prefix, in slices"),
-    KnownCost("growth", "preview-undo|http POST /undo", "it visits each change in its period, in slices"),
+    KnownCost(
+        "growth",
+        "preview-undo|plan-undo|changes|http POST /undo|http GET /log",
+        "it visits each change in its period, in slices",
+    ),
     KnownCost("growth", "purge|http DELETE /versions", "it removes the kept versions, up to 500 in each request"),
     KnownCost(
         "stall",

@@ -1,0 +1,152 @@
+"""Selects changes by period and author, for an undo and for the list that precedes it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from fileserver.client.arguments import DateOfAge, When, check_when, encode_any_name
+from fileserver.client.core.messages import expect, status_in
+from fileserver.client.errors import BadRequestError, UnsupportedError
+from fileserver.client.history.log import events_between, truncated_at
+from fileserver.client.history.past import AnySession, cluster_date_us
+from fileserver.client.history.stale_dates import refuse_stale_date
+from fileserver.client.history.transactions import find_transaction_end
+from fileserver.model.answers import ChangePage, UndoPage
+from fileserver.model.files import MICROSECONDS, VERSION_MAX, Name
+from fileserver.model.keeping.kept import BEGINNING, Instant
+from fileserver.model.keeping.undo import ListedChange
+from fileserver.model.queries import GetStatus, ListChanges, PreviewUndo
+from fileserver.model.values import replace
+from fileserver.protocol.fields import NOBODY
+
+_NO_DATE: Final = "1970-01-01T00:00:00Z"
+
+
+class Mistake(NamedTuple):
+    """The changes to take back."""
+
+    name: Name
+    """A file, or a folder with its slash."""
+    since: When
+    until: When | None = None
+    by: bytes | None = None
+    only_deletes: bool = False
+    undoer: bytes | None = None
+    """The client name under which the undo is made, if that isn't the session's."""
+
+
+class Part(NamedTuple):
+    """Some changes of a list, oldest first."""
+
+    changes: Sequence[ListedChange]
+    known_since: Instant
+    """Unless it is `BEGINNING`, the list may lack earlier changes."""
+    rest: ListChanges | None
+    """The query for the next part."""
+
+
+def encode_author(by: str | bytes | None) -> bytes | None:
+    """Return the name of a user or client for a `Mistake`. Raises BadRequestError."""
+    if by is None:
+        return None
+    if not by:  # An unset variable in a script must not select everybody.
+        raise BadRequestError("the user is empty: name one, or - for the changes that have no author")
+    return encode_any_name(by)
+
+
+async def query_for(session: AnySession, mistake: Mistake) -> PreviewUndo:
+    """Return the query that selects some changes, with its dates on the cluster's calendar. Raises ClientError."""
+    since = check_when(mistake.since)
+    until = VERSION_MAX if mistake.until is None else check_when(mistake.until)
+    first = await _number_for(session, since)
+    last = await _number_for(session, until)
+    since_is_date = isinstance(since, datetime)
+    until_is_date = isinstance(until, datetime)
+    if since_is_date == until_is_date and last < first:
+        raise BadRequestError("the period ends before it begins: since must be the earlier one, and until the later")
+    by = b"" if mistake.by == NOBODY else mistake.by
+    return PreviewUndo(max(first, 1), since_is_date, last, until_is_date, mistake.only_deletes, by, mistake.name)
+
+
+async def _number_for(session: AnySession, when: int | datetime) -> int:
+    if isinstance(when, int):
+        return when
+    if not isinstance(when, DateOfAge):
+        refuse_stale_date(when, status_in(await session.call(GetStatus())), datetime.now(UTC))
+    return await cluster_date_us(session, when)
+
+
+async def listing_for(session: AnySession, mistake: Mistake) -> ListChanges:
+    """Return the query for the first part of the changes that an undo would select. Raises ClientError."""
+    undo = await query_for(session, mistake)
+    return ListChanges(undo.since, undo.since_is_date, undo.until, undo.until_is_date, undo.by, name=undo.name)
+
+
+async def read_part(session: AnySession, query: ListChanges) -> Part:
+    """Return the next part of a list. It can be empty without being the last. Raises ClientError."""
+    try:
+        pages = [expect(ChangePage, page) for page in expect(list, await session.call(query))]
+    except UnsupportedError:
+        return await _from_previous_release(session, query)
+    scope = pages[-1].scope
+    assert scope is not None, "the last page has it"
+    rest = replace(query, first=scope.next, last=scope.last) if scope.next else None
+    return Part([change for page in pages for change in page.changes], scope.known_since, rest)
+
+
+def describe_beginning(known_since: Instant) -> str:
+    """Return the warning for a list that lacks changes."""
+    version, date_us = known_since
+    date = datetime.fromtimestamp(max(date_us, 0) // MICROSECONDS, UTC).astimezone()
+    when = f" ({date.isoformat(' ')})" if date_us > 0 else ""
+    return (
+        f"the log is complete only from version {version}{when} on: changes before version {version} have left the "
+        "history, and no retention rule has kept all of them"
+    )
+
+
+# Serving the previous release
+
+
+async def _from_previous_release(session: AnySession, query: ListChanges) -> Part:
+    """List what the history has. Its ages are rounded down, so each date is the earliest that the change can have."""
+    status = status_in(await session.call(GetStatus()))
+    now_us = int(datetime.fromisoformat(status.date or _NO_DATE).timestamp() * MICROSECONDS)
+    oldest = await truncated_at(session, query.name)
+    first, last = await _versions_of(session, query, status.version)
+    events = await events_between(session, query.name, first if oldest < first <= status.version else 0, 0)
+    changes = [
+        ListedChange(version, kind, name, size, -age_us // MICROSECONDS, client, now_us + age_us - MICROSECONDS)
+        for version, kind, name, size, _, age_us, client, _ in events
+        if first <= version <= last and query.by in (None, client) and (query.is_prefix or name == query.name)
+    ]
+    return Part(changes, Instant(oldest, 0) if first < oldest else BEGINNING, None)
+
+
+async def _versions_of(session: AnySession, query: ListChanges, latest: int) -> tuple[int, int]:
+    """Return the first and the last version of a list. The server knows its dates and transactions from an undo."""
+    subject = query.name[: query.name.rfind(b"/") + 1] if query.is_unfiltered else query.name
+
+    async def first_from(when: int, *, is_date: bool) -> int:
+        if not is_date and when > latest:
+            return when
+        undo = PreviewUndo(when, is_date, VERSION_MAX if is_date else 0, name=subject)
+        pages = [expect(UndoPage, page) for page in expect(list, await session.call(undo))]
+        scope = pages[-1].scope
+        assert scope is not None, "the last page has it"
+        reversals = [each for page in pages for each in page.reversals]
+        if not is_date:
+            return scope.first_version
+        return 0 if scope.unknown_prefixes else min((each.since for each in reversals), default=VERSION_MAX)
+
+    first = query.first
+    if query.since_is_date or query.since > max(first, 1):
+        first = max(first, await first_from(query.since, is_date=query.since_is_date))
+    last = query.until
+    if query.until_is_date:
+        last = await first_from(query.until + 1, is_date=True) - 1
+    elif last < latest:
+        last = await find_transaction_end(session, subject, last)
+    return first, min(last, query.last)
