@@ -55,11 +55,11 @@ def test_a_change_in_the_feed_is_undone_with_both_halves_of_its_rename(page: Pag
     client.write("there/later", "stays")
     page.set_viewport_size(PHONE)
     page.goto("/#/changes")
-    row = page.get_by_role("row", name="deleted here/a")
-    expect(row.get_by_text(f"version {written + 2}")).to_be_visible()
+    row = page.get_by_role("row", name="moved here/a to there/b")
+    expect(row.get_by_text(f"version {written + 1}")).to_be_visible()
     row.get_by_role("button").click()
     answer(page, "Undo")
-    expect(notices(page)).to_contain_text(f"Undid version {written + 2} in 2 files")
+    expect(notices(page)).to_contain_text(f"Undid version {written + 1} in 2 files")
     assert (texts(client, "here/"), texts(client, "there/")) == ({"a": "content"}, {"later": "stays"})
     button(notices(page), "Undo").click()
     expect(notices(page)).to_contain_text("applies again")
@@ -362,3 +362,148 @@ def test_the_preview_says_that_a_file_will_expire(page: Page, client: Client, se
     with Client(server.servers, name="cache") as cache:
         cache.write("fleeting/a", "bad", expires_in_seconds=1000)
     expect(preview(page, User="cache", Folder="fleeting")).to_contain_text("1 file will expire")
+
+
+def wait_for_next_second(client: Client, path: str) -> None:
+    """Wait until the cluster dates its changes in a later second than it does now. The page shows no finer times."""
+    seconds: set[int] = set()
+    while len(seconds) < 2:
+        client.write(path, "")
+        seconds.add(client.info(path).modified.second)
+        time.sleep(0.05)
+
+
+@pytest.mark.parametrize(("skew_seconds", "typed"), [(60, "/{}"), (-60, "s3://{}")])
+def test_exactly_the_listed_overwrites_are_undone_whatever_the_browsers_clock_says(
+    page: Page, client: Client, server: testing.Cluster, skew_seconds: int, typed: str
+) -> None:
+    folder = f"skew{skew_seconds}/"
+    client.keep(folder)
+    with Client(server.servers, name="app") as app:
+        for number in range(200):
+            app.write(f"{folder}{number:03}", "good")
+        wait_for_next_second(client, "clock")
+        first = app.write(f"{folder}000", "bad")
+        for number in range(1, 200):
+            app.write(f"{folder}{number:03}", "bad")
+    page.add_init_script(f"{{ const now = Date.now; Date.now = () => now() + {skew_seconds * 1000}; }}")
+    page.goto("/#/changes")
+    page.get_by_label("User", exact=True).fill("app")
+    page.get_by_label("Folder", exact=True).fill(typed.format(folder.rstrip("/")))
+    expect(page.get_by_text("400 changes, newest first")).to_be_visible()
+    page.get_by_role("searchbox").fill("/000")
+    shown = page.get_by_role("row", name=f"version {first}").locator("time").get_attribute("title") or ""
+    page.get_by_role("searchbox").fill("")
+    start = time.strptime(shown.replace("Sept", "Sep"), "%d %b %Y, %H:%M:%S")
+    page.get_by_label("From", exact=True).fill(time.strftime("%Y-%m-%dT%H:%M:%S", start).removesuffix(":00"))
+    expect(page.get_by_text("200 changes, newest first")).to_be_visible()
+    button(page, "Undo these changes").click()
+    answer(page, "Undo 200 files")
+    expect(notices(page)).to_contain_text("Undid the changes to 200 files")
+    assert [*texts(client, folder).values()] == ["good"] * 200
+
+
+def test_a_list_says_if_it_is_incomplete_and_versioning_completes_it(page: Page, client: Client) -> None:
+    client.keep("rolled/kept/")
+    for name in ("kept/a", "plain"):
+        client.write(f"rolled/{name}", "x")
+    for _ in range(12):
+        with client.transaction() as transaction:
+            for number in range(250):
+                transaction.write(f"filler/{number}", bytes(1000))
+    page.goto("/#/changes")
+    page.get_by_label("Folder", exact=True).fill("rolled")
+    expect(page.get_by_text("This list is incomplete")).to_be_visible()
+    expect(page.get_by_role("row")).to_contain_text(["rolled/kept/a"])
+    page.get_by_label("Folder", exact=True).fill("rolled/kept/a")
+    expect(page.get_by_text("1 change, newest first")).to_be_visible()
+
+
+@pytest.mark.parametrize("has_versioning", [False, True])
+def test_a_rename_a_move_and_a_deletion_are_undone_in_turn(page: Page, client: Client, has_versioning: bool) -> None:
+    folder = f"turns-{has_versioning}/"
+    if has_versioning:
+        client.keep(folder)
+    first = client.write(f"{folder}a.txt", "content")
+    page.goto(f"/#/file/{folder}a.txt")
+    panel = page.get_by_role("article")
+    button(panel, "Rename").click()
+    page.get_by_label("New name").fill("a2.txt")
+    answer(page, "Rename")
+    expect(panel).to_contain_text("a2.txt")
+    button(panel, "Move").click()
+    page.get_by_label("To the folder").fill(f"{folder}sub/")
+    answer(page, "Move")
+    expect(page).to_have_url(re.compile("sub/a2.txt$"))
+    client.delete(f"{folder}sub/a2.txt")
+    page.goto("/#/changes")
+    for verb, version in ("deleted", first + 5), ("moved", first + 3), ("renamed", first + 1):
+        row = page.get_by_role("row", name=re.compile(rf"{verb} .* version {version}\b"))
+        row.get_by_role("button").click()
+        answer(page, "Undo")
+        expect(notices(page)).to_contain_text(f"Undid version {version} in")
+    assert texts(client, folder) == {"a.txt": "content"}
+
+
+@pytest.mark.parametrize(("view", "action"), [("files", "Undo a deletion"), ("past", "Undo all deletions")])
+def test_a_renamed_file_is_not_offered_as_deleted(page: Page, client: Client, view: str, action: str) -> None:
+    folder = f"offer-{view}/"
+    client.keep(folder)
+    for name in "abc":
+        client.write(folder + name, name)
+    client.delete(folder + "a")
+    client.rename(folder + "b", folder + "renamed")
+    client.delete(folder + "c")
+    page.goto(f"/#/{view}/{folder}")
+    button(page, action).click()
+    expect(page.get_by_role("dialog")).to_contain_text("2 files")
+    answer(page, "Undo")
+    expect(notices(page)).to_have_text("Undid the deletion of 2 files")
+    assert texts(client, folder) == {"a": "a", "renamed": "b", "c": "c"}
+
+
+def test_the_editor_and_the_history_follow_a_rename(page: Page, client: Client, server: testing.Cluster) -> None:
+    client.write("drafts/old.txt", "text")
+    page.goto("/#/file/drafts/old.txt?edit")
+    field = page.get_by_role("article").get_by_role("textbox")
+    expect(field).to_have_value("text")
+    field.fill("edited")
+    with Client(server.servers, name="carla") as carla:
+        carla.rename("drafts/old.txt", "drafts/new.txt")
+    for _ in range(2):
+        expect(page.get_by_text("carla has renamed this file to drafts/new.txt")).to_be_visible()
+        page.reload()
+    expect(page.get_by_text("Saving changes it there")).to_be_visible()
+    button(page, "Save").click()
+    expect(page).to_have_url(re.compile("drafts/new.txt$"))
+    assert texts(client, "drafts/") == {"new.txt": "edited"}
+    page.goto("/#/file/drafts/new.txt?history")
+    page.get_by_role("article").get_by_role("link", name="drafts/old.txt").click()
+    expect(page.get_by_role("list", name="Versions").get_by_role("button")).to_contain_text(["carla renamed", "wrote"])
+
+
+def test_undoing_all_deletions_takes_few_log_entries_even_if_files_are_in_the_way(page: Page, client: Client) -> None:
+    client.keep("heap/")
+    for start in range(0, 2000, 1000):
+        with client.transaction() as transaction:
+            for number in range(start, start + 1000):
+                transaction.write(f"heap/{number:04}", "x")
+    client.delete_all("heap/")
+    client.write("heap/0500", "exists again")
+    client.write("heap/1000", "deleted twice")
+    client.delete("heap/1000")
+    page.goto("/#/past/heap/")
+    button(page, "Undo all deletions").click()
+    expect(page.get_by_role("dialog")).to_contain_text("1,999 files")
+    client.write("heap/1500", "in the way")
+    before = client.status()["commit_index"]
+    answer(page, "Undo")
+    expect(notices(page)).to_have_text("Undid the deletion of 1,998 files. Skipped heap/1500")
+    assert client.status()["commit_index"] - before <= 20
+    found = {each.path: each.text for each in client.read_all("heap/")}
+    assert len(found) == 2000
+    assert [found[f"heap/{name}"] for name in ("0500", "1000", "1500")] == [
+        "exists again",
+        "deleted twice",
+        "in the way",
+    ]

@@ -1,8 +1,7 @@
 /** The fields that select changes by user, folder and time, as an undo does. */
 
-import { asFolder, shownPath } from "../files/paths.js";
+import { asFolder } from "../files/paths.js";
 import { element, fill } from "../parts/elements.js";
-import { exactTime } from "../parts/format.js";
 
 const TYPED = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
@@ -29,14 +28,13 @@ export class ChangeFilter {
     );
   }
 
-  /** The `user`, the `folder`, and the times `fromMs` and `untilMs`. All but the folder are null if they are empty. */
+  /** The `user`, the `folder` as it was typed, and the times `fromMs` and `untilMs`. All but the folder may be null. */
   get value() {
     return {
       user: this.#user.value.trim() || null,
-      folder: asFolder(this.#folder.value.trim()),
+      folder: this.#folder.value.trim(),
       fromMs: this.#from.value ? Date.parse(this.#from.value) : null,
-      // Times are shown to the second, so a change with the chosen time has to be included.
-      untilMs: this.#until.value ? Date.parse(this.#until.value) + 999 : null,
+      untilMs: this.#until.value ? Date.parse(this.#until.value) : null,
     };
   }
 
@@ -44,27 +42,15 @@ export class ChangeFilter {
     return Object.values(this.value).every((each) => !each);
   }
 
-  /** Return the changes that pass the filter. */
-  select(changes) {
+  /** Return the `Period` that the fields stand for, with each reading of the folder, the most literal one first. */
+  periods() {
     const { user, folder, fromMs, untilMs } = this.value;
-    const isInPeriod = (atMs) => atMs >= (fromMs ?? 0) && atMs <= (untilMs ?? Infinity);
-    return changes.filter(({ client, path, atMs }) => (!user || client === user) && path.startsWith(folder) && isInPeriod(atMs));
-  }
-
-  /** Return the `Period` for an undo. Without a time to begin at, it begins at the version `oldest`. */
-  period(oldest) {
-    const { user, folder, fromMs, untilMs } = this.value;
-    const since = fromMs === null ? oldest : new Date(fromMs).toISOString();
-    const until = untilMs === null || untilMs > Date.now() ? null : new Date(untilMs).toISOString();
-    return { prefix: folder, since, until, by: user };
-  }
-
-  /** Say which changes an undo takes back. Without a time to begin at, it begins at `oldestMs`. */
-  describe(oldestMs) {
-    const { user, folder, fromMs, untilMs } = this.value;
-    const end = untilMs === null ? "now" : exactTime(untilMs);
-    const where = folder === "" ? "to all files" : `in ${shownPath(folder)}`;
-    return `The changes by ${user ?? "everybody"} ${where}, from ${exactTime(fromMs ?? oldestMs)} until ${end}.`;
+    const since = fromMs === null ? 1 : new Date(fromMs).toISOString();
+    // Times are shown to the second, so all changes with the chosen time have to be included.
+    const until = untilMs === null ? null : new Date(untilMs).toISOString().replace(".000Z", ".999999Z");
+    const plain = folder.replace(/^(s3:\/\/|\/+)/, "");
+    const prefixes = new Set([asFolder(folder), folder, asFolder(plain), plain]);
+    return [...prefixes].map((prefix) => ({ prefix, since, until, by: user }));
   }
 
   /** Suggest the authors of some changes. */

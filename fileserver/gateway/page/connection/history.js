@@ -5,6 +5,7 @@
  * have changed.
  */
 
+import { changeOf } from "../changes/requests.js";
 import { isDenial } from "./servers.js";
 import { Watch } from "./watch.js";
 
@@ -87,7 +88,7 @@ export class History extends EventTarget {
       const from = Math.max(1, this.#version - KEPT_CHANGES + 1);
       const latest = await this.#servers.request(`log?from=${from}`, { as: "json", accept: [410] });
       // The history is shorter than that if its changes are large, or after an upgrade.
-      const { body: log } = latest.ok ? latest : await this.#servers.request("log", { as: "json" });
+      const { body: log } = latest.ok ? latest : await this.#servers.request(`log?since=${from}`, { as: "json" });
       if (run !== this.#run) return;
       this.#keep(log.changes.map(withTimes).reverse());
       this.#version = this.changes[0]?.version ?? this.#version;
@@ -202,7 +203,7 @@ export class History extends EventTarget {
 }
 
 /** Replace the relative times of a change by absolute ones. */
-function withTimes({ expires_in: expiresIn, age, ...rest }) {
+function withTimes({ expires_in: expiresIn, ...rest }) {
   const expiresAtMs = expiresIn ? Date.now() + expiresIn * 1000 : null;
-  return { ...rest, expiresAtMs, atMs: Date.now() - (age ?? 0) * 1000 };
+  return { ...changeOf(rest), expiresAtMs };
 }

@@ -1,6 +1,7 @@
 /** Edits a text. What isn't saved yet survives reloading, lost connections and changes by others. */
 
 import { fileAddress } from "../addresses.js";
+import { findRename } from "../changes/requests.js";
 import { attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { shownPath } from "../files/paths.js";
@@ -39,6 +40,8 @@ export class Editor {
   #hadConflicts = false;
   /** Whether the file was deleted or expired, so that a save would bring it back. */
   #isGone = false;
+  /** Once the file is gone, a promise of where it has moved to, as from `findRename`. */
+  #rename = null;
   /** Whether a newer version has replaced the one that is being edited. */
   #isOutdated = false;
   /** The `{text, version}` that this editor last loaded or stored as a draft. Any other draft is another tab's. */
@@ -127,7 +130,11 @@ export class Editor {
     if (version === null) return;
     const old = await this.#page.files.read(oldPath, { version }).catch(() => null);
     if (!old?.bytes || this.#base !== null) return;
-    if (this.#isGone) {
+    const rename = await this.#rename;
+    if (rename !== null) {
+      this.#adopt(old.bytes, version);
+      this.#rename = rename;
+    } else if (this.#isGone) {
       this.#adopt(old.bytes, null);
       this.#isGone = true;
     } else if (areEqual(old.bytes, file.bytes)) {
@@ -165,6 +172,7 @@ export class Editor {
     this.#version = version;
     this.#isGone = false;
     this.#isOutdated = false;
+    this.#rename = null;
   }
 
   #jumpToConflict() {
@@ -249,9 +257,10 @@ export class Editor {
     if (version === null) {
       const what = change?.what === "expire" ? "This file has expired" : `${who} has deleted this file`;
       text = `${what} since you began. Saving creates it again, with no expiry.`;
+      if (this.#version !== null) this.#rename = this.#findRename(this.#version);
       this.#version = null;
       this.#isGone = true;
-    }
+    } else this.#rename = null;
     fill(
       this.#note,
       element(
@@ -262,6 +271,38 @@ export class Editor {
         version !== null && element("button", { onclick: () => this.#compare(version) }, "Compare"),
       ),
     );
+  }
+
+  /** Find out whether a file that is gone was renamed. If so, say that instead, and return the rename. */
+  async #findRename(version) {
+    const rename = await findRename(this.#page, this.#path, version).catch(() => null);
+    if (rename === null || !this.#isGone || this.#isOutdated) return null;
+    const { to, client } = rename;
+    const effect = to === null ? "Saving creates a copy here." : "Saving changes it there.";
+    const text = `${client ?? "Somebody"} has renamed this file${to === null ? "" : ` to ${shownPath(to)}`} since you began. ${effect}`;
+    fill(this.#note, element("p", { class: "note warn" }, icon("alert"), text));
+    if (to === null) return null;
+    this.#version = version; // The draft leads to the rename again after a reload.
+    this.#isGone = false;
+    this.#keep();
+    return rename;
+  }
+
+  /** Save under the file's new name, and go on there. If it has changed as well, that editor offers to compare. */
+  async #writeRenamed(to, bytes) {
+    const { files, settings } = this.#page;
+    const present = await files.read(to);
+    const isUnchanged = present !== null && this.#original !== null && areEqual(present.bytes, encode(this.#original, this.#encoding));
+    if (isUnchanged) {
+      await files.write(to, bytes, present.version);
+      notify(`Saved ${shownPath(to)}`);
+    } else notify(`Not saved yet, because ${shownPath(to)} has also been changed`, { isProblem: true });
+    const isDone = isUnchanged && this.#field.value === normalized(decode(bytes).text);
+    // The editor keeps its text when it closes, which is only after the address has changed.
+    const moveDraft = () => (isDone ? settings.dropDraft(this.#path) : settings.moveDraft(this.#path, to));
+    if (this.#closed.signal.aborted) return moveDraft();
+    addEventListener("hashchange", moveDraft, { once: true });
+    location.replace(isDone && this.#closesAfterSave ? fileAddress(to) : fileAddress(to, "edit"));
   }
 
   /** Save the text. If a save is in progress, save again after it. */
@@ -311,6 +352,11 @@ export class Editor {
     try {
       const stored = restoreEndings(text, this.#original ?? "", this.#ending);
       const bytes = encode(stored, this.#encoding);
+      const rename = await this.#rename;
+      if (rename !== null) {
+        await this.#writeRenamed(rename.to, bytes);
+        return false;
+      }
       const wasGone = this.#isGone;
       const version = await this.#page.files.write(this.#path, bytes, this.#version);
       this.#setBase(stored, version);

@@ -34,6 +34,7 @@ export class FilePanel {
   #file = undefined;
   /** The part that is shown. Each has `element`, `show(file)` and `close()`. */
   #part = null;
+  #hasExisted = false;
   #closed = new AbortController();
   #reading = new AbortController();
   #lastRead = null;
@@ -142,6 +143,7 @@ export class FilePanel {
       await this.#page.rights.ready;
       signal.throwIfAborted();
       this.#file = file;
+      this.#hasExisted ||= file !== null;
       this.#facts.hidden = false;
     } catch (error) {
       // An open editor stays usable. Its next save notices any change that this read has missed.
@@ -212,7 +214,7 @@ export class FilePanel {
     this.#expiry.button.hidden = !file || (!file.expiresAtMs && (fate === null || !mayChange));
     this.#expiry.button.disabled = !mayChange;
     if (!file) {
-      const isNew = this.#part instanceof Editor;
+      const isNew = this.#part instanceof Editor && !this.#hasExisted;
       const missing = isNew ? "A new file: save it to create it." : "There is no such file at present.";
       setText(this.#facts, file === null ? missing : "Loading…");
       return;

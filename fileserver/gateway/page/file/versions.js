@@ -1,6 +1,7 @@
 /** The versions of a file that the history or a rule has: what each changed, and a way back. */
 
-import { shownPath } from "../files/paths.js";
+import { fileAddress } from "../addresses.js";
+import { parentOf, shownPath } from "../files/paths.js";
 import { SHOWN_BYTES_MAX } from "../files/requests.js";
 import { badgeList, showBadges } from "../parts/badges.js";
 import { attempt } from "../parts/dialogs.js";
@@ -16,9 +17,16 @@ import { revertFile } from "./revert.js";
 
 /** A busy file can have hundreds of thousands of versions. */
 const SHOWN_AT_ONCE = 200;
+const LINKED_RENAMES_MAX = 3;
 const REVERT_HINT = "Discards everybody's later changes to this file";
 
-export const WHAT = { write: "wrote", append: "appended", delete: "deleted", expire: "expired" };
+const WHAT = { write: "wrote", append: "appended", delete: "deleted", expire: "expired" };
+
+/** Say what a change has done. */
+export function verbFor({ what, rename }) {
+  if (!rename) return WHAT[what];
+  return rename.from !== null && rename.to !== null && parentOf(rename.from) === parentOf(rename.to) ? "renamed" : "moved";
+}
 
 export class Versions {
   element = element("div", { class: "versions" });
@@ -61,10 +69,11 @@ export class Versions {
     this.#file = file;
     const load = ++this.#loads;
     await attempt(async () => {
+      const kept = await this.#page.kept.versions(this.#path, this.#shownMax + 1, this.#closed.signal);
       const known = this.#logged;
       const news = known.length > 0 ? await this.#load(known[0].version + 1) : [];
-      const logged = news.length > 0 ? [...news, ...known] : await this.#load();
-      const kept = await this.#page.kept.versions(this.#path, this.#shownMax + 1, this.#closed.signal);
+      const from = kept.length > this.#shownMax ? kept.at(-1).version : 0; // The log has all kept versions too.
+      const logged = news.length > 0 ? [...news, ...known] : await this.#load(from);
       if (this.#wanted !== null && this.#wanted < kept.at(-1)?.version) {
         kept.push(...(await this.#page.kept.versions(this.#path, 2, this.#closed.signal, this.#wanted)));
       }
@@ -120,7 +129,7 @@ export class Versions {
             element(
               "span",
               {},
-              change.atMs === null ? "replaced content" : `${change.client ?? ""} ${WHAT[change.what]}`,
+              change.atMs === null ? "replaced content" : `${change.client ?? ""} ${verbFor(change)}`,
             ),
             element("small", {}, `version ${change.version}${change.isKept ? ", kept" : ""}`),
             showBadges(badgeList(), protectionBadges(change.fate)),
@@ -193,6 +202,7 @@ export class Versions {
           ),
       ),
       !isPresent && showBadges(badgeList(), protectionBadges(change.fate)), // The panel shows the present one's.
+      this.#changes.filter(({ rename }) => rename).slice(0, LINKED_RENAMES_MAX).map(linkToOtherName),
       isText(this.#path, after) && this.#comparisonChooser(change, predecessor),
       this.#difference(before, after, previous, change),
     );
@@ -207,6 +217,7 @@ export class Versions {
 
   #difference(before, after, previous, change) {
     if (after?.gone) return element("p", { class: "hint" }, "The content of this version is no longer kept.");
+    if (after === null && change.rename) return element("p", { class: "hint" }, "The file has moved to another path.");
     if (after === null)
       return element("p", { class: "hint" }, "The file was removed. Choose an earlier version to revert to.");
     if (after.bytes.length < after.size)
@@ -238,12 +249,21 @@ function isText(path, file) {
   return imageType(path, file.bytes) === null && textOf(file.bytes) !== null;
 }
 
+/** A file's versions stay under the name that it had then, so lead to the other name of a rename. */
+function linkToOtherName({ what, version, rename }) {
+  const [direction, other, age] = what === "delete" ? ["to", rename.to, "later"] : ["from", rename.from, "earlier"];
+  const text = `Version ${version} ${verbFor({ what, rename })} this file ${direction} `;
+  if (other === null) return element("p", { class: "note" }, `${text}somewhere else.`);
+  const link = element("a", { href: fileAddress(other, "history") }, shownPath(other));
+  return element("p", { class: "note" }, element("span", {}, text, link, `, which has its ${age} versions.`));
+}
+
 /** Return both lists as one. Kept versions have exact dates, and only the history tells appends and expiries apart. */
 function merged(logged, kept) {
   const byVersion = new Map(logged.map((change) => [change.version, change]));
   for (const each of kept) {
-    const { what = each.what, client = null, atMs = null } = byVersion.get(each.version) ?? {};
-    byVersion.set(each.version, { ...each, what, client: each.client ?? client, atMs: each.atMs ?? atMs });
+    const { what = each.what, client = null, atMs = null, rename = null } = byVersion.get(each.version) ?? {};
+    byVersion.set(each.version, { ...each, what, rename, client: each.client ?? client, atMs: each.atMs ?? atMs });
   }
   return [...byVersion.values()].sort((one, other) => other.version - one.version);
 }

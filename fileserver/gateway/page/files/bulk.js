@@ -1,27 +1,13 @@
 /** Deleting many files at once, and undoing that. Files that somebody else changes meanwhile are left as they are. */
 
-import { currentAddress, folderAddress, pastAddress } from "../addresses.js";
+import { currentAddress, folderAddress } from "../addresses.js";
 import { isBucket } from "../buckets/requests.js";
-import { ask, attempt, notify } from "../parts/dialogs.js";
-import { element, fill } from "../parts/elements.js";
-import { ago, count, plural, size } from "../parts/format.js";
-import {
-  commonPrefix,
-  complain,
-  isRecorded,
-  notifyUndone,
-  periodOf,
-  undoAction,
-  undoDeletions,
-  withoutVersioning,
-} from "../past/undo.js";
+import { attempt, notify } from "../parts/dialogs.js";
+import { count, plural, size } from "../parts/format.js";
+import { complain, isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
 import { folderOf, parentOf, shownPath } from "./paths.js";
 import { confirmDeletion, finalityWarning, someOf } from "./questions.js";
 
-/** Files that the same person deletes within this time of each other are offered together. */
-const TOGETHER_MS = 60_000;
-/** Well below the limit of `POST /undo`. */
-const UNDONE_AT_ONCE = 10_000;
 /** An undo takes back this many files atomically. */
 const DELETED_AT_ONCE = 500;
 const LOCKS_SKIPPED = "Not deleted, because they are held locks";
@@ -115,74 +101,4 @@ async function filesOf(files, entries) {
 /** Count files, except for those that stand for folders. */
 export function countFiles(files) {
   return files.filter(({ path, size: bytes }) => !path.endsWith("/") || bytes > 0).length;
-}
-
-/** Ask which of the recent deletions in a folder to undo, and do it. */
-export async function chooseDeletionToUndo(page, folder) {
-  const where = folder === "" ? "" : ` in ${shownPath(folder)}`;
-  const changes = (await attempt(() => page.files.changes(folder))) ?? [];
-  const deletions = deletionsIn(changes, page.rights);
-  if (deletions.length === 0) {
-    const first = await attempt(() => page.kept.deleted(folder, { limit: 1 }).next());
-    if (first?.value?.length > 0) location.hash = pastAddress(folder);
-    else notify(`The history knows of no deleted files${where}${page.rights.mayChange(folder) ? "" : " that you may change"}`);
-    return;
-  }
-  const names = element("p", { role: "status" });
-  const showNames = () => fill(names, someOf(deletions[choice.selectedIndex].files.map(({ path }) => path)));
-  const choice = element(
-    "select",
-    { id: "deletion", autofocus: true, onchange: showNames },
-    deletions.map(({ files, client, atMs }) =>
-      element("option", {}, `${plural(files.length, "file")}, deleted ${ago(atMs)} by ${client ?? "somebody"}`),
-    ),
-  );
-  showNames();
-  const pressed = await ask({
-    title: `Undo a deletion${where}?`,
-    content: [
-      element("label", { for: "deletion" }, "Which"),
-      choice,
-      names,
-      element("p", { class: "hint" }, "Files that exist again are left as they are."),
-    ],
-    buttons: [{ name: "undo", text: "Undo", kind: "main" }],
-  });
-  if (!pressed) return;
-  await attempt(() => undoDeletions(page, periodsOf(deletions[choice.selectedIndex].files, changes)));
-}
-
-/** Return periods with the deletions of these files. Any other deletion among the `changes` ends a period. */
-function periodsOf(files, changes) {
-  const wanted = new Set(files.map(({ version }) => version));
-  const runs = [[]];
-  for (const change of changes.filter(({ what }) => what === "delete")) {
-    if (!wanted.has(change.version) || runs.at(-1).length === UNDONE_AT_ONCE) runs.push([]);
-    if (wanted.has(change.version)) runs.at(-1).push(change);
-  }
-  return runs
-    .filter((run) => run.length > 0)
-    .map((run) => ({ prefix: commonPrefix(run.map(({ path }) => path)), since: run.at(-1).version, until: run[0].version }));
-}
-
-/** Return the files that the user may change and whose last change deleted them, newest first: `{client, atMs, files}`. */
-function deletionsIn(changes, rights) {
-  const last = new Map();
-  for (const change of changes.toReversed()) {
-    // S3 can delete a file that doesn't exist, which changes nothing.
-    if (change.what === "delete" && ["delete", "expire"].includes(last.get(change.path)?.what)) continue;
-    last.delete(change.path); // So that it moves to the end.
-    last.set(change.path, change);
-  }
-  const deletions = [];
-  for (const { path, what, client, atMs, version } of [...last.values()].reverse()) {
-    if (what !== "delete" || !rights.mayChange(path)) continue;
-    const newest = deletions.at(-1);
-    const file = { path, version };
-    if (newest?.client === client && newest.sinceMs - atMs < TOGETHER_MS) {
-      newest.files.push(file);
-      newest.sinceMs = atMs;
-    } else deletions.push({ client, atMs, sinceMs: atMs, files: [file] });
-  }
-  return deletions;
 }

@@ -1,5 +1,6 @@
 /** Requests about files. Every change has a condition, so nobody's work is overwritten and repetitions do no harm. */
 
+import { changeOf } from "../changes/requests.js";
 import { fateOf } from "../file/fate.js";
 import { folderOf, isSafeInUrl } from "./paths.js";
 
@@ -294,7 +295,7 @@ export class Files {
     const query = `log?from=${from}&prefix=${encodeURIComponent(prefix)}`;
     const { ok, body } = await this.#servers.request(query, { as: "json", accept: [410], signal });
     if (!ok) return []; // The history doesn't go back so far, or isn't kept at all.
-    return body.changes.map(({ age, ...change }) => ({ ...change, atMs: Date.now() - age * 1000 })).reverse();
+    return body.changes.map(changeOf).reverse();
   }
 
   /** Return the version of a file that the history keeps only because a change has replaced it, or null. */

@@ -20,12 +20,12 @@ export async function planAll({ kept }, wanted, areIndependent = false) {
   // Any written file may be the only copy of one that doesn't come back. The server only sees that within a period.
   const leavesFilesOut = plans.some((plan) => isIncomplete(plan) || plan.skipped.length > 0);
   if (periods.length > 1 && !areIndependent && leavesFilesOut) {
-    for (const [index, { replaced, deleted, notKept, skipped }] of plans.entries()) {
+    for (const [index, { broughtBack, replaced, deleted, notKept, skipped }] of plans.entries()) {
       if (notKept.length === 0) continue;
       periods[index] = { ...periods[index], only_deletes: true };
       plans[index] = await kept.planUndo(periods[index]);
       const changed = new Set(changedBy(plans[index]));
-      const left = [...replaced, ...deleted, ...skipped].filter((path) => !changed.has(path));
+      const left = [...broughtBack, ...replaced, ...deleted, ...skipped].filter((path) => !changed.has(path));
       plans[index].skipped.push(...left);
       spared.push(...left);
     }

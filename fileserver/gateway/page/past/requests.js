@@ -155,13 +155,13 @@ export class Kept {
     return ok && body.versions.length > 0 && !body.versions[0].deleted;
   }
 
-  /** Yield the deleted files below a folder in parts: `{path, version, size, atMs}`, with their last kept versions. */
+  /** Yield the deleted, not moved, files below a folder in parts: `{path, version, size, atMs}` of their last versions. */
   async *deleted(prefix, { limit = LISTED_AT_ONCE, signal = null } = {}) {
     for (let after = ""; after !== null;) {
       const target = `deleted${queryOf({ prefix, limit, after: after || null })}`;
       const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD, signal });
       if (!ok) return;
-      yield body.files.map((file) => entryOf(file, file.replaced));
+      yield body.files.filter(({ moved }) => !moved).map((file) => entryOf(file, file.replaced));
       after = body.next;
     }
   }

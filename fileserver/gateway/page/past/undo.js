@@ -60,9 +60,10 @@ export function notifyUndone(text, total, action = null) {
  *
  * @param {boolean} options.needsKnownFolders whether to throw instead if a whole folder's past is unknown
  * @param {boolean} options.areIndependent see `planAll`
+ * @param {(period, path) => boolean} options.concerns whether it is worth saying that a period has left a file alone
  * @returns the total, or null if the user has declined
  */
-async function undoAll(page, periods, { needsKnownFolders = false, areIndependent = false, ...agreed } = {}) {
+export async function undoAll(page, periods, { needsKnownFolders = false, areIndependent = false, concerns = () => true, ...agreed } = {}) {
   const results = [];
   const spared = [];
   const undone = () => results.reduce((sum, each) => sum + each.undone, 0);
@@ -71,7 +72,9 @@ async function undoAll(page, periods, { needsKnownFolders = false, areIndependen
   while (remaining.length > 0) {
     if (undone() > 0) notify(`Undid the changes to ${plural(undone(), "file")} so far…`);
     try {
-      results.push(await page.kept.undo(remaining[0], skips));
+      const result = await page.kept.undo(remaining[0], skips);
+      const isConcerned = (path) => concerns(remaining[0], path);
+      results.push({ ...result, skipped: result.skipped.filter(isConcerned), unknown: result.unknown.filter(isConcerned) });
       remaining.shift();
     } catch (error) {
       let isWanted;
@@ -111,7 +114,8 @@ function skipsOf(plan) {
   return { skipsChanged: plan.skipped.length > 0, skipsUnknown: isIncomplete(plan) };
 }
 
-function totalOf(results) {
+/** Add up the results of undos. */
+export function totalOf(results) {
   const sums = COUNTS.map((key) => [key, results.reduce((sum, each) => sum + each[key], 0)]);
   const paths = ["skipped", "unknown"].map((key) => [key, [...new Set(results.flatMap((each) => each[key]))].sort()]);
   return { ...Object.fromEntries([...sums, ...paths]), inverses: results.toReversed().flatMap((each) => each.inverses) };
@@ -136,9 +140,7 @@ async function askToSkip(paths, undone) {
 export function undoPeriod(page, period, description) {
   return attempt(async () => {
     notify("Preparing the preview…");
-    // Changes that are made while the user reads the preview aren't part of it.
-    const until = period.until ?? (await page.kept.latestVersion(period.prefix));
-    const { periods, plan } = await planAll(page, [{ ...period, until }]).finally(dismissNotices);
+    const { periods, plan } = await planAll(page, [period]).finally(dismissNotices);
     if (!(await confirmPlan(page, plan, "Undo these changes?", description))) return;
     notify(`Undoing the changes to ${plural(changedBy(plan).length, "file")}…`);
     const total = await undoAll(page, periods, skipsOf(plan));
@@ -176,11 +178,12 @@ function prefixesOf(path) {
   return path === "" ? [""] : [...prefixesOf(parentOf(path)), path];
 }
 
-async function confirmUndo(page, { path, version, what }) {
+async function confirmUndo(page, { path, version, what, rename }) {
   const name = shownPath(path);
-  const deletes = what !== "delete" && !(await page.kept.existedBefore(path, version));
+  const deletes = what !== "delete" && !rename && !(await page.kept.existedBefore(path, version));
   let effect = `${name} returns to its state just before this change.`;
   if (what === "delete") effect = `${name} comes back.`;
+  if (rename?.from && rename.to) effect = `${shownPath(rename.to)} moves back to ${shownPath(rename.from)}.`;
   if (deletes) effect = `This deletes ${name}, unless it existed before this change.`;
   const others =
     "Files that were changed in the same step, as in a rename, return to their earlier state too. " +
@@ -198,13 +201,6 @@ function reportChange(page, { version }, prefix, total) {
   const limit = prefix === "" ? "" : `. Changes outside ${shownPath(prefix)} are no longer known`;
   const action = undoAction(page, total.inverses, (again) => notifyUndone(`Version ${version} applies again`, again));
   notifyUndone(`Undid version ${version} in ${plural(total.undone, "file")}${limit}`, total, action);
-}
-
-/** Undo the deletions in some periods. The user has been told that files which exist again stay as they are. */
-export async function undoDeletions(page, periods) {
-  const deletions = periods.map((period) => ({ ...period, only_deletes: true }));
-  const total = await undoAll(page, deletions, { skipsChanged: true });
-  if (total !== null) notifyUndone(`Undid the deletion of ${plural(total.undone, "file")}`, total);
 }
 
 /** Name the files that an action has left alone, if there are any. */

@@ -13,14 +13,13 @@ import { element, fill, setText } from "../parts/elements.js";
 import { count, date, exactTime, plural, size } from "../parts/format.js";
 import { icon, iconButton } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
+import { undoDeletionsOf } from "./deletions.js";
 import { Unknown } from "./requests.js";
 import { changeRule, describeRules, loadRules } from "./rule.js";
 import { askingBeforeLoss } from "./losses.js";
-import { notifyUndone, undoAction, undoDeletions } from "./undo.js";
+import { notifyUndone, undoAction } from "./undo.js";
 
 const NAMED_MAX = 5;
-/** S3 can delete a file that doesn't exist, so several deletions may follow a version. */
-const MARKER_VERSIONS = 100;
 
 const DISCARDS =
   "This discards everybody's later changes, and deletes newer files. " +
@@ -153,24 +152,13 @@ export class PastView {
     const pressed = await ask({
       title: `Undo the deletion of ${plural(entries.length, "file")}?`,
       content: [
-        element("p", {}, "This includes files that were moved away. Files that exist again stay as they are."),
+        element("p", {}, "Files that exist again stay as they are."),
         element("p", { class: "hint" }, "Files that have expired don't come back, but you can undo their deletions one by one."),
       ],
       buttons: [{ name: "undo", text: "Undo", kind: "main" }],
     });
     if (!pressed) return;
-    // Each file has a period of its own, since a common one would reach beyond what the rule has kept of some.
-    const periods = [];
-    for (const entry of entries) periods.push(await this.#deletionOf(entry));
-    await undoDeletions(this.#page, periods);
-  }
-
-  /** Return the period of a deletion. A folder's marker needs its exact end, because its path selects the folder. */
-  async #deletionOf({ path, version }) {
-    if (!path.endsWith("/")) return { prefix: path, since: version + 1, until: null };
-    const later = (await this.#page.kept.versions(path, MARKER_VERSIONS)).filter((each) => each.version > version);
-    const deletion = later.at(-1)?.version ?? version;
-    return { prefix: path, since: deletion, until: deletion };
+    await undoDeletionsOf(this.#page, this.#folder, entries);
   }
 
   /** Bring back one kept version, as the file's history does. That also works for a file that has expired. */
