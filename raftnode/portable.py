@@ -64,6 +64,14 @@ def allocate(descriptor: int, size_bytes: int, offset: int = 0) -> None:
         raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 
 
+def open_without_access_time(path: os.PathLike[str], flags: int, permissions: int) -> int:
+    """Open a file whose reads cause no writes. Linux would save the inode of each file that is read, once a day."""
+    if sys.platform == "linux":
+        with suppress(PermissionError):  # Only the file's owner may ask for that.
+            return os.open(path, flags | os.O_NOATIME, permissions)
+    return os.open(path, flags, permissions)
+
+
 def drop_cached(descriptor: int) -> None:
     """Remove a file from Linux's page cache. That works for all pages that have been written to the disk."""
     if sys.platform == "linux":

@@ -141,7 +141,7 @@ class OsFileSystem:
             OpenMode.WRITE: os.O_RDWR,
             OpenMode.CREATE: os.O_RDWR | os.O_CREAT | os.O_EXCL,
         }[mode]
-        handle = os.open(path, flags | os.O_CLOEXEC, 0o640)
+        handle = portable.open_without_access_time(path, flags | os.O_CLOEXEC, 0o640)
         if mode is OpenMode.CREATE:
             portable.overwrite_in_place(handle)
         elif mode is OpenMode.VERIFY:

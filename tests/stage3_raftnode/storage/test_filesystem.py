@@ -12,7 +12,7 @@ import pytest
 from raftnode.buffers import Chunk
 from raftnode.storage import filesystem
 from raftnode.storage.direct_io import BLOCK_BYTES
-from raftnode.storage.filesystem import BUFFERS_MAX, OpenMode, OsFileSystem, write_all
+from raftnode.storage.filesystem import BUFFERS_MAX, OpenMode, OsFileSystem, opened, write_all
 from tests.stage3_raftnode.storage.fuse_file import mounted_fuse_file
 
 
@@ -131,6 +131,35 @@ def test_short_reads_are_continued(system: OsFileSystem, tmp_path: Path, monkeyp
     assert system.read(handle, 100, 1) == b"123456789"
     assert system.read(handle, 100, 10) == b""
     system.close(handle)
+
+
+@pytest.mark.linux("O_NOATIME")
+@pytest.mark.parametrize("mode", [OpenMode.READ, OpenMode.VERIFY])
+def test_reading_a_file_writes_no_access_time(system: OsFileSystem, tmp_path: Path, mode: OpenMode) -> None:
+    path = tmp_path / "file"
+    path.write_bytes(b"abc")
+    os.utime(path, (1, 1))
+    with opened(system, path, mode) as handle:
+        assert system.read(handle, 3, 0) == b"abc"
+    assert path.stat().st_atime == 1
+
+
+@pytest.mark.linux("O_NOATIME")
+def test_a_file_of_another_user_can_be_read(
+    system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real_open = os.open
+
+    def open_as_other_user(path: Path, flags: int, permissions: int) -> int:
+        if flags & os.O_NOATIME:
+            raise OSError(errno.EPERM, os.strerror(errno.EPERM))
+        return real_open(path, flags, permissions)
+
+    (tmp_path / "file").write_bytes(b"abc")
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", open_as_other_user)
+        with opened(system, tmp_path / "file") as handle:
+            assert system.read(handle, 3, 0) == b"abc"
 
 
 def test_a_directory_is_created_with_its_parents_and_flushed(
