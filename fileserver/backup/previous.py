@@ -6,8 +6,6 @@ A file's fingerprint decides its part, since that stays the same for as long as 
 
 from __future__ import annotations
 
-import os
-import stat
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
@@ -33,7 +31,7 @@ class Previous:
         changed = 0
         for offset, record in source.manifest.records():
             fingerprint = record.fingerprint
-            if not self.is_intact(record):
+            if not source.is_intact(record):
                 changed += 1
             elif len(fingerprint) == FINGERPRINT_BYTES:
                 try:
@@ -44,18 +42,6 @@ class Previous:
                     warn(f"in the previous backup and all that share the file, {error}; the new one doesn't use it")
         if changed:
             warn(f"missing, edited or damaged files in the previous backup aren't used again: {changed:,}")
-
-    def is_intact(self, record: Record) -> bool:
-        """Return whether a file still has the type, size and time with which it was saved."""
-        try:
-            found = os.lstat(record.path, dir_fd=self.source.descriptor)
-        except OSError:
-            return False
-        # Cloud storage rounds a time only when the file is closed, and tar drops fractions of seconds.
-        now = found.st_mtime_ns
-        then = record.mtime_ns
-        has_time = now == then or now in (then - then % 10**6, then - then % 10**9)
-        return has_time and stat.S_ISREG(found.st_mode) and found.st_size == record.size
 
     def fingerprints(self) -> bytes:
         """Return as many fingerprints as a request can have, in order."""

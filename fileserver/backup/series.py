@@ -59,6 +59,8 @@ class Saved:
     cluster: SourceCluster
     is_latest_stale: bool
     """Whether there was a ``latest``, and it couldn't be moved to this backup."""
+    awaits_restore: bool
+    """Whether it is of an empty cluster that has replaced the one in ``latest``."""
 
 
 class _Member(NamedTuple):
@@ -252,13 +254,14 @@ class Series:
         if not FileSystems().can_flush_whole(path.stat().st_dev):
             _await_files(path)
         is_latest_stale = False
-        if self._awaits_restore(path):
+        awaits_restore = self._awaits_restore(path)
+        if awaits_restore:
             self._warn(f"warning: {self._directory / LATEST} wasn't moved, because the cluster is new and has no files")
         else:
             had_latest = os.path.lexists(self._directory / LATEST)  # Some file systems can't have one at all.
             self._point_to(path)
             is_latest_stale = had_latest and summary_of(self._directory / LATEST) != summary_of(path)
-        saved = Saved(path, dump, writer.fetched_bytes, cluster, is_latest_stale)
+        saved = Saved(path, dump, writer.fetched_bytes, cluster, is_latest_stale, awaits_restore)
         self._name_others(saved)
         if writer.copied:
             self._warn(f"unchanged files were copied, because hard links can't be made here: {writer.copied:,}")

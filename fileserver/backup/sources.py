@@ -195,6 +195,18 @@ class DirectorySource(OpenBackup):
                 except DamagedContent as error:
                     yield name, str(error)
 
+    def is_intact(self, record: Record) -> bool:
+        """Return whether a file still has the type, size and time with which it was saved."""
+        try:
+            found = os.lstat(record.path, dir_fd=self.descriptor)
+        except OSError:
+            return False
+        # Cloud storage rounds a time only when the file is closed, and tar drops fractions of seconds.
+        now = found.st_mtime_ns
+        then = record.mtime_ns
+        has_time = now == then or now in (then - then % 10**6, then - then % 10**9)
+        return has_time and stat.S_ISREG(found.st_mode) and found.st_size == record.size
+
     def has_file(self, record: Record) -> bool:
         """Open a file, and return whether it has its size. Raises OSError."""
         with self._open(record.path) as file:

@@ -145,7 +145,7 @@ class TreeWriter:
         if old is None or self._previous is None:
             return self._save_new(path, file, fingerprint)
         source = self._previous.source
-        if not self._previous.is_intact(old):
+        if not source.is_intact(old):
             raise Interrupted(_CHANGED)
         try:
             os.link(old.path, path, src_dir_fd=source.descriptor, dst_dir_fd=self._top, follow_symlinks=False)

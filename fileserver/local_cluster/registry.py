@@ -27,6 +27,8 @@ from raftnode.network.tls.files import TlsFiles
 
 USUAL_SERVERS: Final = tuple(Address("127.0.0.1", port) for port in range(8080, 8085))
 """The client ports of a cluster that was started without options."""
+BACKUP_JOB_DIRECTORY: Final = "/var/lib/quintet-backup"
+"""The nightly job's ``XDG_CONFIG_HOME``, which leads to its login."""
 SERVICE_DIRECTORY: Final = Path("/var/lib/quintet")
 SERVICE_CONFIG: Final = Path("/etc/quintet/cluster.json")
 DIRECTORY_VARIABLE: Final = "QUINTET_DIR"

@@ -14,7 +14,7 @@ import attrs
 
 from fileserver.backup.series import belongs_to_series
 from fileserver.host.durable_file import write_durably
-from fileserver.local_cluster.registry import login_path
+from fileserver.local_cluster.registry import BACKUP_JOB_DIRECTORY, login_path
 from fileserver.mount.fuse.mounting import checked_directory
 from fileserver.platforms import probes
 from fileserver.systemd import requirements, service
@@ -190,6 +190,9 @@ def backup_job(directory: Path, arguments: Sequence[str]) -> Job:
     retries = (f"{_BACKUP}-retry.service", f"{_BACKUP}-disk.service")
     lines = {key: f"{key}={directory}" for key in ("RequiresMountsFor", "ReadWritePaths")}
     lines["EnvironmentFile"] = ""
+    # The command of --then needs a writable home for caches and settings, and the system user has none.
+    lines["Environment"] = f"Environment=XDG_CONFIG_HOME={BACKUP_JOB_DIRECTORY} HOME={BACKUP_JOB_DIRECTORY}/home"
+    lines["StateDirectory"] = f"StateDirectory={_BACKUP}/quintet {_BACKUP}/home"
     units = {
         timer: shipped(timer),
         unit: adapted(unit, _lines(_BACKUP, arguments) | lines),

@@ -125,6 +125,11 @@ def has_failed(name: str) -> bool:
     return run("systemctl", "show", "--value", "--property=Result", name).strip() != "success"
 
 
+def exit_status(name: str) -> int:
+    """Return the exit status of a service's last run."""
+    return int(run("systemctl", "show", "--value", "--property=ExecMainStatus", name))
+
+
 def logged(name: str, priority: str) -> list[str]:
     """Return the lines of exactly this priority from a service's last start."""
     run("journalctl", "--sync")

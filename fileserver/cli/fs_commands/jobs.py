@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
@@ -39,9 +40,12 @@ from raftnode.network.tls.files import TlsFiles
 
 _NOT_PASSED_ON: Final = ("--service", "--json", "--to", "--to-ca", "--to-cert", "--auth-file", "--set-position")
 _POLL_SECONDS: Final = 0.5
+_SHOWN_LINES: Final = 20
 
 
-def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool, as_json: bool) -> None:
+def install_backup(
+    cluster: ClusterAccess, directory: Path, then: str | None, *, with_keys: bool, as_json: bool
+) -> None:
     """Install the present command as the nightly job, and wait for its first backup. Otherwise end the program."""
     with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
         job = jobs.plan_backup(directory.resolve(), [*_arguments(cluster)])
@@ -53,6 +57,9 @@ def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool, 
         # A backup doesn't name its cluster, so record which one the job has saved to this directory.
         record = Path(job.logins[0].home, "backed-up")
         subject = f"{access.login.cluster_id} {str(directory.resolve())!a}\n"
+        if then:  # A new command must prove now that it works in the sandbox, and not at night.
+            subject += f"{sha256(os.fsencode(then)).hexdigest()}\n"
+            stack.enter_context(_reporting_command_failure(unit))
         has_run = record.exists() and record.read_text("utf-8") == subject
         if not has_run and _is_saving_cluster(job, access):  # Earlier releases and interrupted commands left no record.
             write_durably(record, subject)
@@ -78,6 +85,19 @@ def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool, 
             if service.has_failed(unit):
                 warn(f"warning: the job's last run has failed: see `journalctl -u {unit}`, and then restart that unit")
         print(f"{job.name}.timer repeats this every night at 02:00 UTC")
+
+
+@contextmanager
+def _reporting_command_failure(unit: str) -> Iterator[None]:
+    """If the job's run is only partly done, show what the command of ``--then`` has printed, and exit like the job."""
+    try:
+        yield
+    except service.ServiceFailedError as error:
+        if service.exit_status(unit) != Exit.PARTLY_DONE:
+            raise
+        for line in service.logged(unit, "info")[-_SHOWN_LINES:]:
+            warn(line)
+        fail(str(error), Exit.PARTLY_DONE)
 
 
 def _is_saving_cluster(job: jobs.Job, access: JobAccess) -> bool:

@@ -153,8 +153,10 @@ def back_up_both_clusters(world, begins_here):
     series, newest = world.directory / f"backups-{world.number()}", {}
     world.cleanups.callback(shutil.rmtree, series, ignore_errors=True)
     first, second = (world.here, world.there) if begins_here else (world.there, world.here)
-    for cluster in (first, second, second, first):
-        result = world.manage("backup", "--into", series, "--keep", 1, on=cluster)
+    is_complete = "test -f manifest && test . -ef ../latest"
+    for cluster, command in ((first, is_complete), (second, is_complete), (second, "false"), (first, is_complete)):
+        result = world.fs("backup", "--into", series, "--keep", 1, "--then", command, on=cluster, user="admin")
+        require(result.status == (PARTLY_DONE if command == "false" else 0), f"backup has ended with {result.status}")
         others = [path for name, path in newest.items() if name != cluster.name]
         require(all(path.name in result.errors for path in others), "the other cluster's backup isn't named")
         newest[cluster.name] = (series / "latest").resolve()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -544,6 +545,74 @@ def test_a_backup_is_repeated_until_its_share_mounts(make_machines: MakeMachines
     assert not machine.succeeds("systemctl start quintet-backup")
     until("the retry is skipped", lambda: show(machine, "Job SubState", retry) == ["", "dead"])
     assert show(machine, "SubState", "quintet-backup") == ["failed"]
+
+
+def test_a_new_cluster_is_restored_from_the_nightly_jobs_copy_off_site(make_machines: MakeMachines) -> None:
+    restic = shutil.which("restic") or pytest.skip("restic isn't installed")
+    office, remote, new = machines = make_machines(3, installed=False)
+    install_on(*machines)
+    for machine in (office, new):
+        copying = machine.command("cat >/usr/bin/restic; chmod 755 /usr/bin/restic")
+        subprocess.run(copying, env=ENVIRONMENT, input=Path(restic).read_bytes(), check=True)
+    found(remote)
+    remote.run(f"{OPERATOR} mkdir offsite; {OPERATOR} users add office --write offsite/")
+    key = remote.run(f"{OPERATOR} users key office").split()[-1]
+    protecting, settings, sending, restoring, *_ = blocks("backups.md", "Keeping a copy elsewhere")
+    for shown, real in {
+        "s3.example.com": f"{remote.address}:8380",
+        "THE-PASSWORD": "hush-hush",
+        "THE-KEY-ID": "office",
+        "THE-KEY": key,
+    }.items():
+        settings = settings.replace(shown, real)
+    settings += "export SSL_CERT_FILE=/etc/offsite-ca.pem AWS_EC2_METADATA_DISABLED=true"
+    configure = (
+        f"echo '{settings}' >/etc/offsite.env; echo '{remote.run('cat /var/lib/quintet/ca.pem')}' >/etc/offsite-ca.pem"
+    )
+
+    def last_backup() -> str:
+        return json.loads(office.run(f"{OPERATOR} status --json"))["last_backup"]
+
+    found(office)
+    office.run(f"{OPERATOR} keep shop/ --days 30; {OPERATOR} write shop/paint crimson; {BACKUP}")
+    office.run(f"{protecting}{configure}")
+    creating, installing = sending.strip().split("\n", 1)
+    before = last_backup()
+    done = office.attempt(installing)  # There is no repository yet.
+    assert (done.returncode, "Is there a repository" in done.stderr, last_backup()) == (5, True, before), done.stderr
+    office.run(creating)
+    assert "bytes are new" in office.run(installing)
+    assert last_backup() > before
+    assert json.loads(office.run(f"{installing} --json")) == {"changed": False}
+
+    office.run(f"{OPERATOR} write shop/paint emerald; systemctl start quintet-backup")
+    log = office.run("journalctl --all --unit quintet-backup")
+    assert ("using parent snapshot" in log, "unable to open cache" in log) == (True, False), log
+    public = office.run("journalctl --all; cat /etc/systemd/system/quintet-*.service; systemctl show quintet-backup")
+    assert ("hush-hush" in public, key in public) == (False, False)
+    assert not office.succeeds("runuser -u nobody cat /etc/offsite.env")
+    assert not remote.succeeds("grep -r emerald /var/lib/quintet")
+
+    # The other site revokes the key. The local backups go on, but no longer count.
+    remote.run(f"{OPERATOR} users revoke office")
+    before = last_backup()
+    office.run("""sed -i '0,/{/s//{"backup_age_max": 5, /' /var/lib/quintet/cluster.json; systemctl restart quintet""")
+    office.run(f"{OPERATOR} --timeout 1m write shop/paint unsent")
+    assert not office.succeeds("systemctl start quintet-backup")
+    assert show(office, "SubState ExecMainStatus", "quintet-backup") == ["failed", "5"]
+    assert (office.run("cat /backups/quintet/latest/files/shop/paint"), last_backup()) == ("unsent", before)
+    until("health reports it", lambda: "the last backup" in office.attempt("quintet-fs health 2>&1").stdout, 30)
+
+    odd = """printf %s "100%n $HOME ${XDG_CONFIG_HOME-unset} a\\b" >~/seen;\n# it's done"""
+    office.run(f"{BACKUP} --then {shlex.quote(odd)}")
+    assert office.run("cat /var/lib/quintet-backup/home/seen") == r"100%n /var/lib/quintet-backup/home unset a\b"
+
+    office.kill()
+    new_key = remote.run(f"{OPERATOR} users key office").split()[-1]
+    found(new)
+    new.run(f"{configure.replace(key, new_key)}\n{restoring}")
+    assert new.run(f"{OPERATOR} read shop/paint") == "emerald"
+    assert len(new.run(f"{OPERATOR} versions shop/paint").splitlines()) == 2
 
 
 def install_on(first: Machine, *others: Machine, checkout: str = "quintet") -> None:

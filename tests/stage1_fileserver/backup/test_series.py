@@ -26,8 +26,8 @@ from tests.support.backups.progress import Count
 from tests.support.backups.series import back_up, everything, new_cluster, restored, rot
 from tests.support.backups.series import client as client  # noqa: PLC0414 - a fixture
 from tests.support.backups.series import shared as shared  # noqa: PLC0414 - a fixture
-from tests.support.clusters import ROOT, program_command, program_environment
-from tests.support.deployment.guides import examples
+from tests.support.clusters import program_command, program_environment
+from tests.support.deployment.manual import local_restic_recipe
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full
@@ -252,27 +252,20 @@ def test_a_small_disk_without_links(client: Client, exfat: Path, capsys: pytest.
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("restic"), reason="restic isn't installed")
 def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.DOTALL)
-    saving, restoring = (next(it for it in blocks if f"restic {word}" in it) for word in ("backup", "restore"))
-    nightly = examples("backups.md", "Making backups")[0][0][0] + "\n"
-    other_snapshot = "echo mail | restic backup --stdin\n"
-    places = {"RESTIC_REPOSITORY": str(tmp_path / "restic"), "RESTIC_CACHE_DIR": str(tmp_path / "cache")}
-
-    def follow(lines: str, address: object) -> None:
+    def follow(lines: str, address: object) -> str:
         lines = lines.replace("/backups/", f"{tmp_path}/")
         lines = lines.replace("quintet-fs", shlex.join(program_command("fs", "--servers", str(address))))
-        subprocess.run(["sh", "-ec", lines], env=program_environment() | places | {"RESTIC_PASSWORD": "x"}, check=True)
+        return subprocess.check_output(["sh", "-ec", lines], env=program_environment(), text=True)
 
+    creating, saving, restoring = local_restic_recipe(tmp_path)
     with standalone_server() as address, Client([address]) as client:
         client.keep("k/")
         client.write("k/a", b"red")
         client.write("k/a", b"green")
         expected = everything(client)
-        follow(f"{nightly * 2}restic init\n{other_snapshot * 2}{saving}{other_snapshot}", address)
-    assert len([*(tmp_path / "quintet").glob("2*")]) == 2
-    assert not (tmp_path / "quintet" / "latest").samefile(tmp_path / "for-restic" / "latest")
-    assert len([*(tmp_path / "restic" / "snapshots").iterdir()]) == 4
-    shutil.rmtree(tmp_path / "for-restic")
+        follow(creating + saving, address)
+        assert re.search(r"Files: +0 new, +1 changed, +2 unmodified", follow(saving, address))  # The manifest.
+    shutil.rmtree(tmp_path / "quintet")
     with standalone_server() as address, Client([address]) as client:
         follow(restoring, address)
         assert everything(client) == expected

@@ -70,7 +70,10 @@ def test_a_second_job_is_refused(fs: Run, tmp_path: Path) -> None:
     assert not [*tmp_path.iterdir()]
 
 
-@pytest.mark.parametrize("words", ["", "X --into X", "X --keep 1", "--into X --keep 0", "--into X --overwrite"])
+@pytest.mark.parametrize(
+    "words",
+    ["", "X --into X", "X --keep 1", "--into X --keep 0", "--into X --overwrite", "X --then true", "--into X --then="],
+)
 def test_options_that_do_not_fit_are_refused(fs: Run, tmp_path: Path, words: str) -> None:
     assert fs("backup", *words.replace("X", str(tmp_path / "x")).split()).returncode == 2
     assert not [*tmp_path.iterdir()]

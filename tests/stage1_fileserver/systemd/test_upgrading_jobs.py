@@ -10,6 +10,7 @@ from fileserver.systemd.upgrading import installed_jobs
 
 ODD = "-a \"b' $$c %%d\\x20;\n日本\u00a0/"
 BACKUP = jobs.backup_job(Path("/srv/100%"), ["--timeout=20.0", "backup", "--into=/srv/100%", "--keep=3"])
+OFF_SITE = jobs.backup_job(Path("/srv/b"), ["--timeout=20.0", "backup", "--into=/srv/b", f"--then={ODD}"])
 MOUNT = jobs.mount_job(
     Path("/mnt/a b"), Path("/spool"), ["--timeout=5.0", "mount", "--spool=/spool", "--", ODD, "/mnt/a b"]
 )
@@ -25,7 +26,7 @@ def webhook_of(prefix, url="https://example.com/hush"):
     return jobs.notify_job(name, ["--timeout=20.0", "notify", "--suffix=100%.jpg", state, "--", prefix])
 
 
-JOBS = [BACKUP, MOUNT, copy_of(""), copy_of(ODD), webhook_of("photos/"), webhook_of(ODD)]
+JOBS = [BACKUP, OFF_SITE, MOUNT, copy_of(""), copy_of(ODD), webhook_of("photos/"), webhook_of(ODD)]
 
 
 def install(job, directory, old, new):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shlex
 import shutil
 import stat
@@ -20,7 +19,8 @@ from botocore.config import Config
 
 from fileserver.client import Client
 from tests.support.aged_cluster import FILES, RESTARTED, SERVERS, AgedCluster
-from tests.support.clusters import ROOT, MakeCluster, ProcessCluster, noise, program_command, program_environment
+from tests.support.clusters import MakeCluster, ProcessCluster, noise, program_command, program_environment
+from tests.support.deployment.manual import local_restic_recipe
 from tests.support.mounts import Mounted, require_mounts, time_limit
 
 pytestmark = [
@@ -32,12 +32,6 @@ PHOTO = noise(1, 9 << 20)
 """Large enough for a multipart upload."""
 
 
-def lines_with(words: str) -> str:
-    """Return the manual's first block of commands that has these words."""
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.DOTALL)
-    return next(block for block in blocks if words in block)
-
-
 class Site:
     """A cluster, as the machine of a user sees it."""
 
@@ -46,8 +40,7 @@ class Site:
         self.address = f"127.0.0.1:{port}"
 
     def environment(self, user: tuple[str, str] | None) -> dict[str, str]:
-        variables = {"QUINTET_SERVERS": self.address, "RESTIC_PASSWORD": "x", "XDG_STATE_HOME": "/dev/null"}
-        variables |= {"RESTIC_REPOSITORY": str(self.home / "restic"), "RESTIC_CACHE_DIR": str(self.home / "backups/c")}
+        variables = {"QUINTET_SERVERS": self.address, "XDG_STATE_HOME": "/dev/null"}
         variables |= {"QUINTET_CA": str(self.ca)} if self.ca else {}
         variables |= {"QUINTET_USER": user[0], "QUINTET_TOKEN": user[1]} if user else {}
         return program_environment() | variables
@@ -133,8 +126,9 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
     with old.mounted(anna) as shop:
         good = seen_in(shop)
     instant = old.run(root, "quintet-fs write mark x").strip()
-    saving = lines_with("restic backup")
-    old.run(job, f"restic init\n{saving}")
+    creating, saving, restoring = local_restic_recipe(tmp_path)
+    saving = saving.replace("--then", "--with-keys --then")
+    old.run(job, creating + saving)
     old.run(anna, "quintet-fs rm -r shop/tools/; quintet-fs rm shop/video; quintet-fs write shop/prices.json wrong")
     with old.mounted(anna) as shop:
         last = seen_in(shop)
@@ -143,14 +137,14 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
     answers = old.run(root, queries)
 
     aged.kill(*aged.running)
-    for place in (*aged.directory.glob("server-*"), aged.certificates, tmp_path / "backups"):
+    for place in (*aged.directory.glob("server-*"), aged.certificates, tmp_path / "backups", tmp_path / "cache"):
         shutil.rmtree(place)
 
     cluster = make_cluster(3)
     give_s3_ports(cluster)
     await cluster.start()
     new = Site(tmp_path, cluster.port(1))
-    new.run(None, lines_with("restic restore"))
+    new.run(None, restoring)
     assert new.run(root, queries) == answers
     for user in (None, job, ("anna", "wrong")):
         new.run(user, "quintet-fs write shop/x x", status=2)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import Final
 
 from tests.support.systemd_machines import ROOT
@@ -28,3 +29,17 @@ def blocks(page: str, heading: str) -> list[str]:
     """Return the shell examples in a section of the manual."""
     section = (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(r"(?s)```sh\n(.*?)```", section)
+
+
+def local_restic_recipe(directory: Path) -> tuple[str, str, str]:
+    """Return the lines that create, fill and restore from a repository in a directory, without root or systemd."""
+    settings = directory / "offsite.env"
+    settings.write_text(
+        f"export RESTIC_REPOSITORY={directory}/restic RESTIC_CACHE_DIR={directory}/cache RESTIC_PASSWORD=x"
+    )
+    sending, restoring = (
+        block.replace("sudo ", "").replace(" --service", "").replace("/etc/offsite.env", str(settings))
+        for block in blocks("backups.md", "Keeping a copy elsewhere")[2:4]
+    )
+    creating, saving = sending.split("\n", 1)
+    return f"{creating}\n", saving, restoring

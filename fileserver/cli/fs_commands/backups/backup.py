@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import sys
 from collections.abc import Iterator
@@ -17,11 +18,10 @@ from fileserver.backup.restoring import ONLY_FILES
 from fileserver.backup.saving import EVERYTHING, note_backup, save_to_file, save_to_stream
 from fileserver.backup.series import LATEST, locked_series
 from fileserver.cli.common import PathOption, discard_output, fail, warn
-from fileserver.cli.fs_commands.backups.reporting import Bar, counted, counted_settings, fail_if_lost
+from fileserver.cli.fs_commands.backups.reporting import Bar, counted, counted_settings, fail_if_lost, path_in_backup
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.files.targets import refuse_remote_target
-from fileserver.cli.outcome import SERVICE_JSON
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.session import run
@@ -53,6 +53,11 @@ _WHEN_FULL: Final = (
     metavar="N",
     help="Afterwards, keep only this cluster's newest N backups.",
 )
+@click.option(
+    "--then",
+    metavar="COMMAND",
+    help="With --into, run this shell command in the new backup's directory, for example to send it off site.",
+)
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
 @click.option(
     "--with-keys",
@@ -60,13 +65,19 @@ _WHEN_FULL: Final = (
     help="Include the S3 secret keys. Anyone who can read the backup can then impersonate their users.",
 )
 @click.option("--service", is_flag=True, help="With --into, back up now and every night, under systemd. Requires root.")
-@SERVICE_JSON
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="Describe the backup as JSON. With --service, print whether anything changed.",
+)
 @click.pass_obj
 def backup(
     cluster: ClusterAccess,
     file: str | None,
     into: Path | None,
     keep: int | None,
+    then: str | None,
     overwrite: bool,
     with_keys: bool,
     service: bool,
@@ -86,9 +97,13 @@ def backup(
     With --into, the backup is a directory of plain files, and DIR/latest points to it. Content that is already in the
     previous backup is hard-linked instead of transferred. Each run verifies a thirtieth of it, and downloads corrupt
     files again. --keep neither counts nor removes the backups of other clusters.
+
+    With --then, the backup counts in status and health only if COMMAND succeeds and leaves its files unchanged.
+    Otherwise the exit status is 5. COMMAND doesn't inherit your credentials for the cluster. Other local users can
+    see its text, so keep secrets in a file that it reads.
     """
-    if as_json and not service:
-        raise click.UsageError("--json needs --service")
+    if then is not None and not then.strip():  # An unset variable would pass for a command that has succeeded.
+        raise click.UsageError("--then needs a command, but it is empty")
     query = replace(EVERYTHING, with_keys=with_keys)
     refuse_remote_target(str(into or file or ""))
     if service and (refusal := support.needs_linux("--service")):
@@ -101,14 +116,21 @@ def backup(
         if service:
             from fileserver.cli.fs_commands import jobs  # noqa: PLC0415 - it takes time, and few need it
 
-            jobs.install_backup(cluster, into, with_keys=with_keys, as_json=as_json)
+            jobs.install_backup(cluster, into, then, with_keys=with_keys, as_json=as_json)
         else:
-            _back_up_into(cluster, into, keep, query)
+            _back_up_into(cluster, into, keep, then, query, as_json=as_json)
         return
-    if keep or service:
-        raise click.UsageError(f"{'--keep' if keep else '--service'} needs --into DIR")
+    for option, value in {"--keep": keep, "--then": then, "--service": service}.items():
+        if value:
+            raise click.UsageError(f"{option} needs --into DIR")
     if file is None:
         raise click.UsageError("Missing argument 'FILE', or --into DIR.")
+    _back_up_to_file(cluster, file, query, overwrite=overwrite, as_json=as_json)
+
+
+def _back_up_to_file(cluster: ClusterAccess, file: str, query: queries.Dump, *, overwrite: bool, as_json: bool) -> None:
+    if as_json and file in _STANDARD_OUTPUT:
+        raise click.UsageError("--json needs standard output for itself: name a FILE, or use --into DIR")
     is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
     _refuse_unsuitable(file)
     _choose_credentials(cluster)
@@ -132,7 +154,9 @@ def backup(
     if is_on_disk:
         _note(cluster, dump)
     summary = sys.stderr if is_stream else sys.stdout
-    if not (file in _STANDARD_OUTPUT and os.path.sameopenfile(1, 2)):  # Under nohup or 2>&1, it would spoil the backup.
+    if as_json:
+        _print_as_json(file, dump, bar)
+    elif not (file in _STANDARD_OUTPUT and os.path.sameopenfile(1, 2)):  # With 2>&1, it would spoil the backup.
         print(one_line(f"{name}: {_described(dump, bar)}", summary), file=summary)
     _fail_if_flawed(dump)
 
@@ -164,17 +188,33 @@ def follow(cluster: ClusterAccess) -> None:
         run(cluster.follow_members(client.session))
 
 
-def _back_up_into(cluster: ClusterAccess, directory: Path, keep: int | None, query: queries.Dump) -> None:
+def _back_up_into(
+    cluster: ClusterAccess, directory: Path, keep: int | None, then: str | None, query: queries.Dump, *, as_json: bool
+) -> None:
+    """The directory stays locked while the command runs, so no other job removes the backup or moves ``latest``."""
     _choose_credentials(cluster)
     bar = Bar("saving")
+    failure = ""
+    is_intact = True
     try:
         with locked_series(directory, warn) as series:
             with _saving(cluster, bar, query) as client:
                 saved = series.add(client, bar, query)
-            _note(cluster, saved.dump)
-            summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
-            print(one_line(summary, sys.stdout), flush=True)
-            if keep:
+            if then:
+                from fileserver.cli.fs_commands.backups.then import run_in  # noqa: PLC0415 - Windows can't import it
+
+                failure, is_intact = run_in(saved, then, may_use_stdout=not as_json)
+            if not failure:
+                _note(cluster, saved.dump)
+            if as_json:
+                more = {"error": failure} if failure else {}
+                _print_as_json(str(saved.path), saved.dump, bar, new_bytes=saved.fetched_bytes, **more)
+            else:
+                summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
+                print(one_line(summary, sys.stdout), flush=True)
+            if failure:
+                warn(failure)
+            if keep and is_intact:  # A command that fails every night mustn't fill the disk.
                 series.prune_after(saved, keep)
     except OSError as error:
         advice = _WHEN_FULL if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
@@ -182,6 +222,8 @@ def _back_up_into(cluster: ClusterAccess, directory: Path, keep: int | None, que
     _fail_if_flawed(saved.dump)
     if saved.is_latest_stale:
         fail(f"the backup is complete, but {directory / LATEST} doesn't lead to it", Exit.PARTLY_DONE)
+    if failure:
+        sys.exit(Exit.PARTLY_DONE)
 
 
 def _fail_if_flawed(dump: DumpedFiles) -> None:
@@ -216,7 +258,22 @@ def _note(cluster: ClusterAccess, dump: DumpedFiles) -> None:
 
 
 def _described(dump: DumpedFiles, bar: Bar) -> str:
-    settings = dump.settings
-    files = dump.head.files - settings.rows - len(dump.lost)
-    what = f"{counted(files, 'file')} ({bar.size_bytes:,} bytes){counted_settings(settings)}"
+    what = f"{counted(_saved_files(dump), 'file')} ({bar.size_bytes:,} bytes){counted_settings(dump.settings)}"
     return f"{what} at version {dump.head.version}"
+
+
+def _print_as_json(path: str, dump: DumpedFiles, bar: Bar, **more: object) -> None:
+    description = {
+        "path": path,
+        "version": dump.head.version,
+        "files": _saved_files(dump),
+        "size": bar.size_bytes,
+        "users": len(dump.settings.users),
+        "quotas": len(dump.settings.quotas),
+        "lost": [path_in_backup(name) for name in (*dump.lost, *dump.lost_versions)],
+    }
+    print(json.dumps(description | more), flush=True)
+
+
+def _saved_files(dump: DumpedFiles) -> int:
+    return dump.head.files - dump.settings.rows - len(dump.lost)
