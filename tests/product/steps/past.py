@@ -197,12 +197,24 @@ def read_versions(world, name):
     """A rule keeps every version, except for locks."""
     model, path = world.model, world.top + name
     assume(model.may(world.user, "read", name))
-    sizes = {each["size"] for each in json_lines(world.fs("versions", "--json", path)) if not each.get("deleted")}
+    versions = [each for each in json_lines(world.fs("versions", "--json", path)) if not each.get("deleted")]
+    sizes = {each["size"] for each in versions}
     lines = world.fs("versions", path).output.splitlines()
     require(all(len(line.split()) == 5 for line in lines), f"scripts can't split the lines {lines}")
     known = [it.tree.files[name] for it in model.instants if name in it.tree.files and model.knows(it)]
     kept = {len(file.content) for file in known if not file.is_lock}
     require(kept <= sizes, f"the list lacks versions with {kept - sizes} bytes")
+    if (held := [each for each in versions if each.get("kept")]) and not model.tree.has_lock(name):
+        _check_space(world, held, is_deleted=name not in model.tree.files)
+
+
+def _check_space(world, kept, *, is_deleted):
+    """``du --versions`` and ``ls --deleted`` agree with the kept versions of a file."""
+    (usage,) = json_lines(world.fs("du", "--versions", "-s", "--json", world.top))
+    require(usage["kept_bytes"] >= sum(each["size"] for each in kept), f"{usage} lacks kept versions")
+    deleted = json_lines(world.fs("ls", "--deleted", "--json", world.top))
+    listed = [each["version"] for each in deleted if each["name"] == kept[0]["name"]]
+    require(listed == [kept[0]["version"]] * is_deleted, f"ls --deleted has the versions {listed}")
 
 
 @step("log", weight=0.3, folder=FOLDERS)

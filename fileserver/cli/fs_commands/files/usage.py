@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final, TypeAlias
 
+import attrs
 import click
 
 from fileserver.cli.common import PlainNumber
@@ -14,19 +17,41 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, pages_of, print_line, report_missing
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.units import short_size
-from fileserver.client import Client
-from fileserver.client.session import run
+from fileserver.client import Client, ClientError, NoSuchFileError
+from fileserver.client.history.all_versions import file_versions, folder_versions, has_versions
+from fileserver.client.session import expect, pages_in, run
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.names import AFTER_ALL_PATHS, path_of
-from fileserver.model.queries import ListFiles
+from fileserver.model.answers import Metadata
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.names import AFTER_ALL_PATHS, is_too_long, path_of
+from fileserver.model.queries import ListFiles, Stat
+
+_FEW_FILES: Final = 32
+"""Folders with fewer files are listed in one batch."""
+_Item: TypeAlias = tuple[Name, int, bool]
+"""A name, a size, and whether that is of a kept version."""
+_Found: TypeAlias = tuple[Name, Iterable[_Item]] | None
+"""A file's name or a folder's prefix, with its items; None if there is neither."""
+
+
+@attrs.define
+class _Usage:
+    """The sizes include those of kept versions."""
+
+    size_bytes: int = 0
+    files: int = 0
+    kept_bytes: int = 0
+    kept_versions: int = 0
 
 
 @click.command(cls=FileCommand)
 @click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
 @click.option("-s", "--summarize", is_flag=True, help="Show only the total of each FOLDER.")
 @click.option("-d", "--max-depth", type=PlainNumber(), metavar="N", help="Show only N levels of folders below FOLDER.")
+@click.option("--versions", "with_versions", is_flag=True, help="Include kept versions, also those of deleted files.")
 @HUMAN_READABLE
 @JSON
 @click.pass_obj
@@ -35,6 +60,7 @@ def du(
     folders: Sequence[str],
     summarize: bool,
     max_depth: int | None,
+    with_versions: bool,
     is_short: bool,
     as_json: bool,
 ) -> None:
@@ -42,40 +68,95 @@ def du(
 
     Each line shows a folder's total size in bytes, a tab, and its name. The grand total comes last. Without FOLDER, it
     covers the whole cluster, shown as ''. As with quotas, a copy counts in full even though it shares the original's
-    content. Kept versions count only towards quotas; keep shows their size.
+    content. With --versions, each kept version counts in full too, so the total can exceed what keep shows.
     """
 
-    def show(name: bytes, size_bytes: int, files: int) -> None:
+    def show(name: Name, usage: _Usage) -> None:
         if as_json:
-            print_json(name=name, path=path_of(name), size=size_bytes, files=files)
+            kept = {"kept_versions": usage.kept_versions, "kept_bytes": usage.kept_bytes} if with_versions else {}
+            print_json(name=name, path=path_of(name), size=usage.size_bytes, files=usage.files, **kept)
         else:
-            sys.stdout.buffer.write(f"{short_size(size_bytes) if is_short else size_bytes}\t".encode())
+            sys.stdout.buffer.write(f"{short_size(usage.size_bytes) if is_short else usage.size_bytes}\t".encode())
             print_line(shown(name.decode()) or "''")
 
     exit_status = Exit.OK
     with cluster.connected() as client:
-        for argument in folders or [""]:
-            name = find_name(client, argument) if argument else b""
-            if not name or is_folder(client, name):
-                for row in _add_up(client, name and with_slash(name), 0 if summarize else max_depth):
-                    show(*row)
-            elif client.exists(name):
-                show(name, client.stat(name).size_bytes, 1)
-            else:
+        arguments = folders or [""]
+        if with_versions:
+            from fileserver.cli.fs_commands.past_names import find_past_name  # noqa: PLC0415 - it takes time
+
+            names = [find_past_name(client, each) if each else b"" for each in arguments]
+            results: Iterable[_Found] = (_with_versions(client, name) for name in names)
+        else:
+            names = [find_name(client, each) if each else b"" for each in arguments]
+            results = _current(client, names)
+        for name, found in zip(names, results, strict=True):
+            if found is None:
                 report_missing(name)
                 exit_status = Exit.NO_SUCH_FILE
+            else:
+                for row in _add_up(*found, 0 if summarize else max_depth):
+                    show(*row)
     sys.exit(exit_status)
 
 
-def _add_up(client: Client, prefix: bytes, max_depth: int | None) -> list[tuple[bytes, int, int]]:
-    """Return each folder with its bytes and files at one instant. A folder comes after those that it contains."""
-    sizes = Counter({prefix: 0})
-    files = Counter[bytes]()
+def _current(client: Client, names: Sequence[Name]) -> Iterator[_Found]:
+    """Look all names up in two batches. Only a large folder takes a request of its own."""
+    prefixes = {name: name and with_slash(name) for name in names if not is_too_long(with_slash(name))}
+    replies = run(client.session.ask_all([ListFiles(each, limit=_FEW_FILES) for each in prefixes.values()]))
+    listings = dict(zip(prefixes, replies, strict=True))
+    samples = {
+        name: [each for page in pages_in(reply) for each in page.files]
+        for name, reply in listings.items()
+        if not isinstance(reply, ClientError)
+    }
+    files = [name for name in names if name and (name not in listings or samples.get(name) == [])]
+    stats = dict(zip(files, run(client.session.ask_all([*map(Stat, files)])), strict=True))
+    for name in names:
+        reply = stats[name] if name in stats else listings[name]
+        if isinstance(reply, NoSuchFileError):
+            yield None
+        elif isinstance(reply, ClientError):
+            raise reply
+        elif name in stats:
+            yield name, [(name, expect(Metadata, reply).file.size, False)]
+        elif len(samples[name]) < _FEW_FILES:
+            yield prefixes[name], [(each, file.size, False) for each, file in samples[name]]
+        else:
+            yield prefixes[name], _all_files(client, prefixes[name])
+
+
+def _all_files(client: Client, prefix: Name) -> Iterator[_Item]:
     with run(client.session.download(ListFiles(prefix))) as listing:
-        for name, file in (each for page in pages_of(listing) for each in page.files):
-            for relative in b"", *folders_above(name[len(prefix) :])[:max_depth]:
-                sizes[prefix + relative] += file.size
-                if not name.endswith(b"/"):
-                    files[prefix + relative] += 1
-    ordered = sorted(sizes, key=lambda folder: path_of(folder) + AFTER_ALL_PATHS)
-    return [(folder, sizes[folder], files[folder]) for folder in ordered]
+        for page in pages_of(listing):
+            for name, file in page.files:
+                yield name, file.size, False
+
+
+def _with_versions(client: Client, name: Name) -> _Found:
+    prefix = name and with_slash(name)
+    if not name or has_versions(client.session, prefix):
+        return prefix, _items_of(folder_versions(client.session, prefix))
+    versions = file_versions(client.session, name)
+    first = next(versions, None)
+    return None if first is None else (name, _items_of(chain([first], versions)))
+
+
+def _items_of(versions: Iterable[Version]) -> Iterator[_Item]:
+    return ((each.name, each.file.size, each.kind is VersionKind.KEPT) for each in versions if not each.is_deletion)
+
+
+def _add_up(top: Name, items: Iterable[_Item], max_depth: int | None) -> list[tuple[Name, _Usage]]:
+    """Return the usage of a file, or of a folder and those below it. A folder comes after those that it contains."""
+    usages = defaultdict(_Usage, {top: _Usage()})
+    for name, size_bytes, is_kept in items:
+        is_file = not name.endswith(b"/")
+        for relative in b"", *folders_above(name[len(top) :])[:max_depth]:
+            usage = usages[top + relative]
+            usage.size_bytes += size_bytes
+            if is_kept:
+                usage.kept_bytes += size_bytes
+                usage.kept_versions += 1
+            elif is_file:
+                usage.files += 1
+    return sorted(usages.items(), key=lambda entry: path_of(entry[0]) + AFTER_ALL_PATHS)

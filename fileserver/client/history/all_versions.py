@@ -1,0 +1,62 @@
+"""Lists the current and kept versions of a file or a folder, with one request for each page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain, islice, takewhile
+from typing import Final
+
+from fileserver.client.session import Session, run, versions_in
+from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.names import is_too_long
+from fileserver.model.queries import ListAllVersions
+from fileserver.model.values import replace
+
+PAGE_VERSIONS: Final = 5000
+
+
+def folder_versions(session: Session, prefix: Name) -> Iterator[Version]:
+    """Yield current versions, kept versions and tombstones. Pages may show different instants. Raises ClientError."""
+    return _paged(session, ListAllVersions(PAGE_VERSIONS, prefix=prefix))
+
+
+def file_versions(session: Session, name: Name) -> Iterator[Version]:
+    """Yield one file's current version, kept versions and tombstones, newest first. Raises ClientError."""
+    query = ListAllVersions(1, prefix=name, start=name, before=VERSION_MAX - 1)
+    return takewhile(lambda each: each.name == name, _paged(session, query))
+
+
+def deleted_files(session: Session, name: Name) -> Iterator[Version] | None:
+    """Return the newest kept version of each deleted file in a folder, or else of the file with this name.
+
+    Return None if there is no such folder or file, and nothing is kept of one. Raises ClientError.
+    """
+    prefix = name and name.removesuffix(b"/") + b"/"
+    if not name or has_versions(session, prefix):
+        found = _paged(session, ListAllVersions(PAGE_VERSIONS, only_deleted=True, prefix=prefix))
+        return (each for each in found if not each.name.endswith(b"/"))
+    versions = file_versions(session, name)
+    newest = next(versions, None)
+    if newest is None:
+        return None
+    if newest.kind is VersionKind.CURRENT:
+        return iter(())
+    return islice((each for each in chain([newest], versions) if each.kind is VersionKind.KEPT), 1)
+
+
+def has_versions(session: Session, prefix: Name) -> bool:
+    """Return whether a folder has a file, a kept version or a tombstone. Raises ClientError."""
+    return not is_too_long(prefix) and bool(versions_in(run(session.call(ListAllVersions(1, prefix=prefix)))))
+
+
+def _paged(session: Session, query: ListAllVersions) -> Iterator[Version]:
+    """Short pages grow, so a caller that stops early has paid in proportion to what it has read."""
+    while True:
+        page = versions_in(run(session.call(query)))
+        # The list of deleted files ignores `before`, and so repeats the file at which it resumes.
+        is_resumed = query.only_deleted and query.before != VERSION_MAX
+        yield from (each for each in page if not (is_resumed and each.name == query.start))
+        if len(page) < query.limit:
+            return
+        query = replace(query, limit=min(query.limit * 8, PAGE_VERSIONS), start=page[-1].name, before=page[-1].id)
