@@ -84,7 +84,9 @@ def media_type_for(path: bytes) -> str:
 @cache
 def _media_types() -> Mapping[str, str]:
     """Return media types by extension. The system's table isn't used: it differs, and takes ``.ts`` for a video."""
-    return _NEWER_TYPES | mimetypes.MimeTypes().types_map[True]
+    # The first `MimeTypes` would parse the system's table. Until that happens, the module has only Python's own types.
+    built_in = mimetypes.MimeTypes().types_map[True] if mimetypes.inited else mimetypes.types_map
+    return _NEWER_TYPES | built_in
 
 
 def permissions_of(mode: int) -> int:
