@@ -5,11 +5,11 @@ from __future__ import annotations
 import errno
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from multiprocessing.connection import Connection, Pipe
 from types import FrameType
 from typing import Final
 
@@ -107,7 +107,8 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
 
     guard.adopt_orphans()
     unrelated = guard.descendants()  # A shell may have started these before it executed this program.
-    ours, theirs = Pipe()
+    ours, theirs = socket.socketpair()
+    connection = guard.Connection(ours.fileno())
     with handled_signals(forward, *guard.FORWARDED), ours:
         with theirs:
             # In a group of its own, the guard survives what is sent to this one: ^Z, or the SIGKILL of timeout(1).
@@ -117,8 +118,8 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
             process = subprocess.Popen(arguments, close_fds=False, process_group=0)
         with suppress(EOFError, ConnectionError):
             ends_at = guard.now() + held.seconds_left
-            ours.send(([*map(os.fsencode, command)], encoded, group, lease_seconds, ends_at))
-            outcome = _supervise(ours, held, lease_seconds, ends_at, signals)
+            connection.send(([*map(os.fsencode, command)], encoded, group, lease_seconds, ends_at))
+            outcome = _supervise(connection, held, lease_seconds, ends_at, signals)
             if outcome is not None:
                 process.wait()
                 return outcome
@@ -129,7 +130,7 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
 
 
 def _supervise(
-    connection: Connection, held: HeldLock, lease_seconds: int, ends_at: float, signals: list[int]
+    connection: guard.Connection, held: HeldLock, lease_seconds: int, ends_at: float, signals: list[int]
 ) -> tuple[str, int] | None:
     """Tell the guard of renewals and signals. Return its message, or None if that hasn't come when the lease ends."""
     is_lost = False
@@ -147,5 +148,5 @@ def _supervise(
                 connection.send((guard.SIGNAL, signals.pop(0)))
         if now >= ends_at - guard.KILL_AT / 2 * lease_seconds:
             return None
-    outcome: tuple[str, int] = connection.recv()
+    outcome: tuple[str, int] = connection.receive()
     return outcome

@@ -11,7 +11,9 @@ The guard runs as a script and imports only the standard library, so that it sta
 from __future__ import annotations
 
 import ctypes
+import marshal
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -19,9 +21,7 @@ import time
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from multiprocessing.connection import Connection
-from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 POLL_SECONDS: Final = 0.05
 TERMINATE_AT: Final = 0.3
@@ -44,6 +44,41 @@ message is `EXITED` with the command's return code, `NOT_STARTED` with an errno,
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
+_LENGTH_BYTES: Final = 4
+
+
+class Connection:
+    """Carries messages over one end of a socket pair. Loading `multiprocessing` would double the guard's CPU time."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor: Final = descriptor
+        self._poller: Final = select.poll()
+        self._poller.register(descriptor, select.POLLIN)
+
+    def send(self, message: tuple[Any, ...]) -> None:
+        """Send a message. Raises ConnectionError."""
+        encoded = marshal.dumps(message)
+        rest = len(encoded).to_bytes(_LENGTH_BYTES) + encoded
+        while rest:
+            rest = rest[os.write(self._descriptor, rest) :]
+
+    def poll(self, seconds: float) -> bool:
+        """Return whether a message arrives within this time, or the other end is closed."""
+        return bool(self._poller.poll(seconds * 1000))
+
+    def receive(self) -> Any:
+        """Wait for the next message. Raises EOFError and ConnectionError."""
+        size_bytes = int.from_bytes(self._read(_LENGTH_BYTES))
+        return marshal.loads(self._read(size_bytes))
+
+    def _read(self, size_bytes: int) -> bytes:
+        received = b""
+        while len(received) < size_bytes:
+            piece = os.read(self._descriptor, size_bytes - len(received))
+            if not piece:
+                raise EOFError
+            received += piece
+        return received
 
 
 def now() -> float:
@@ -65,8 +100,8 @@ def descendants(spared: Collection[int] = ()) -> dict[int, int]:
     """Return the process group of each descendant of this process, except for ``spared`` and their descendants."""
     children: defaultdict[int, dict[int, int]] = defaultdict(dict)
     for process in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        with suppress(OSError, ValueError):  # The process has just exited.
-            _state, parent, group, *_ = Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()
+        with suppress(OSError, ValueError), open(f"/proc/{process}/stat", "rb") as file:  # It may have just exited.
+            _state, parent, group, *_ = file.read().rpartition(b")")[2].split()
             if process not in spared:
                 children[int(parent)][process] = int(group)
     found: dict[int, int] = {}
@@ -102,7 +137,7 @@ class _Guard:
     def __init__(self, holder: Connection) -> None:
         self._holder = holder
         self._command: Sequence[bytes]
-        self._command, self._environment, self._group, self._lease_seconds, self._ends_at = holder.recv()
+        self._command, self._environment, self._group, self._lease_seconds, self._ends_at = holder.receive()
         """``_group`` is the process group for the command to join, or 0 for a new one."""
 
     def run(self) -> tuple[str, int]:
@@ -140,7 +175,7 @@ class _Guard:
                 if not self._has_time():
                     return LOST, 0
                 continue
-            kind, number = self._holder.recv()
+            kind, number = self._holder.receive()
             if kind == RENEWED:
                 self._ends_at = number
             elif kind == SIGNAL:
@@ -157,7 +192,8 @@ def _main() -> None:
             signal.signal(number, lambda _number, _frame: None)
     descriptor = int(sys.argv[1])
     os.set_inheritable(descriptor, False)
-    with Connection(descriptor) as holder, suppress(EOFError, ConnectionError):  # bin/fs lock was killed.
+    holder = Connection(descriptor)
+    with suppress(EOFError, ConnectionError):  # bin/fs lock was killed.
         holder.send(_Guard(holder).run())
 
 
