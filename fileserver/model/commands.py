@@ -16,7 +16,7 @@ from fileserver.model.access.users import Author
 from fileserver.model.content.contents import Content, size_of
 from fileserver.model.errors import Error
 from fileserver.model.files import COUNTER_BYTES_MAX, FLAGS_MAX, Attributes, Exptime, File, Name
-from fileserver.model.values import value
+from fileserver.model.values import mutable, value
 from fileserver.model.versions import PREVIOUS_VERSION
 
 T = TypeVar("T")
@@ -66,6 +66,7 @@ class Declaration(NamedTuple):
 
 
 DECLARATIONS: Final[dict[type, Declaration]] = {}
+_TAGS: Final[set[int]] = set()
 
 
 @dataclass_transform(frozen_default=True)
@@ -75,7 +76,8 @@ def command(
     """Declare a command; the arguments are the fields of its `Declaration`."""
 
     def declare(cls: type[T]) -> type[T]:
-        assert all(each.tag != tag for each in DECLARATIONS.values()), f"the tag {tag} is taken"
+        assert tag not in _TAGS, f"the tag {tag} is taken"
+        _TAGS.add(tag)
         declared = value(cls)
         DECLARATIONS[declared] = Declaration(tag, title, since, needs_memory, needs_disk, event)
         return declared
@@ -1220,7 +1222,7 @@ class Staged:
     """How many bytes belong to each command of the proposal. If empty, all belong to its only command."""
 
 
-@attrs.define(weakref_slot=False)
+@mutable
 class Proposal:
     """One request to change the store: it is executed at one instant, completely or not at all, and has one result."""
 

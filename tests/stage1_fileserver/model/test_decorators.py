@@ -21,7 +21,7 @@ from fileserver.model.keeping.kept import Fate
 from fileserver.model.values import declared_fields, frozen, mutable, value
 from fileserver.protocol import reply_parser, requests
 
-FROM_ATTRS = blobs.Blob, commands.Proposal, Fate
+FROM_ATTRS = blobs.Blob, Fate
 
 
 def declare(decorate: Any) -> Any:
