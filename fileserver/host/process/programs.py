@@ -37,6 +37,8 @@ def as_typed(text: str) -> str:
 
     In an editable installation both names exist. There it depends on how this process was started.
     """
+    if "bin/" not in text:
+        return text
     if (_SCRIPTS / "fs").is_file() and not Path(sys.argv[0]).name.startswith("quintet-"):
         return text
     return re.sub(r"(?<![\w/])bin/(fileserver|fs|start_cluster)\b", lambda match: installed_name(match[1]), text)
