@@ -16,7 +16,6 @@ import json
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
@@ -236,6 +235,8 @@ def _folder() -> Path:
 
 def _hash(path: Path) -> str:
     """Return a file name that stands for a path."""
+    from hashlib import sha256  # noqa: PLC0415 - it takes time, and only local clusters need it
+
     return sha256(os.fsencode(path.resolve())).hexdigest()[:16]
 
 

@@ -23,7 +23,6 @@ import json
 from collections.abc import Callable, Collection, Mapping
 from enum import Enum, IntEnum, auto
 from functools import cached_property
-from hashlib import blake2b
 from typing import Annotated, Any, Final, Generic, NamedTuple, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
 
 import attrs
@@ -34,7 +33,6 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 INT64_MAX: Final = 2**63 - 1
-_FINGERPRINT_BYTES: Final = 16
 
 
 class Since(NamedTuple):
@@ -192,11 +190,6 @@ def to_json(record: object, cluster_version: int = SUPPORTED_VERSION) -> bytes:
 def from_json(kind: type[R], text: bytes, cluster_version: int = SUPPORTED_VERSION) -> R:
     """Return what `to_json` was given. Raises ValueError."""
     return schema_of(kind).from_map(decode_json(text), cluster_version)
-
-
-def fingerprint_of(record: object) -> int:
-    """Return a hash of all stored fields. Tables add these up, so that a change costs only one record."""
-    return int.from_bytes(blake2b(to_json(record), digest_size=_FINGERPRINT_BYTES).digest(), "little")
 
 
 # JSON has no bytes, so they are stored as text. Bytes that aren't UTF-8 become lone surrogates, which JSON escapes.

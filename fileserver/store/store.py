@@ -47,11 +47,11 @@ from fileserver.model.files import (
     deadline_after,
     size_in,
 )
+from fileserver.model.fingerprints import fingerprint_of
 from fileserver.model.keeping import tombstones
 from fileserver.model.keeping.rule_set import RuleSet, skipped_between
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
-from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import (
     BLOBS_SINCE,
     COPIED_TAILS_CHARGED_SINCE,

@@ -28,7 +28,7 @@ from fileserver.gateway.http.port import serve_port
 from fileserver.gateway.rest.app import RestApi, rest_upstreams
 from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.names import name_of
 from tests.support.processes import Process
 

@@ -23,16 +23,8 @@ from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers
 from fileserver.model.access import users
-from fileserver.model.access.users import (
-    BACKUP,
-    BACKUP_KEYS,
-    BACKUP_LEVELS,
-    LEVELS,
-    REQUESTS,
-    TOKEN,
-    Permission,
-    hash_token,
-)
+from fileserver.model.access.token_hashes import hash_token
+from fileserver.model.access.users import BACKUP, BACKUP_KEYS, BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, Permission
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
 from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from typing import Annotated, Final, NamedTuple
 
-from fileserver.model.access.users import User, hash_token, matches_hash
+from fileserver.model.access.token_hashes import hash_token, matches_hash
+from fileserver.model.access.users import User
 from fileserver.model.files import Name
 from fileserver.model.schema import Since
 from fileserver.model.versions import REVOCATIONS_RECORDED_SINCE

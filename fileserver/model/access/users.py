@@ -9,19 +9,17 @@ files and their history, `WRITE` also for changing them, and `ADMIN` also for gi
 A bucket's settings can give all clients two weaker permissions (:mod:`fileserver.model.s3.buckets`): `GET` for reading
 a file's current version by name, and `LIST` for listing. Neither includes watches, the log or earlier versions.
 
-Tokens are random and long, so a single round of a fast hash is enough to protect them. S3's signatures can only be
-checked with the secret itself, so keys are stored as they are. Whoever has a key can act as its user, so a backup has
-them only on request, and `BACKUP` isn't enough for that.
+Tokens are stored as hashes (:mod:`fileserver.model.access.token_hashes`). S3's signatures can only be checked with the
+secret itself, so keys are stored as they are. Whoever has a key can act as its user, so a backup has them only on
+request, and `BACKUP` isn't enough for that.
 """
 
 from __future__ import annotations
 
-import hmac
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from hashlib import sha256
 from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import attrs
@@ -308,20 +306,3 @@ class User:
     def salt(self) -> bytes:
         """The salt of the token."""
         return self.token.partition(b" ")[0]
-
-    def credential_of(self, token: bytes) -> int:
-        """Return the credential of a token that works, or else 0. This takes the same time for any wrong token."""
-        if matches_hash(self.token, token):
-            return self.credential
-        return next((it.credential for it in self.old_secrets if not it.is_key and matches_hash(it.secret, token)), 0)
-
-
-def matches_hash(stored: bytes, token: bytes) -> bool:
-    """Return whether a salt and hash belong to this token."""
-    salt, _, hashed = stored.partition(b" ")
-    return hmac.compare_digest(hash_token(salt, token), hashed) and bool(hashed)
-
-
-def hash_token(salt: bytes, token: bytes) -> bytes:
-    """Return the hexadecimal hash that is stored instead of a token."""
-    return sha256(salt + b" " + token).hexdigest().encode()

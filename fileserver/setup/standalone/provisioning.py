@@ -11,6 +11,7 @@ from typing import Final
 
 from fileserver.client.access.users import token_setting
 from fileserver.config import ConfigError
+from fileserver.model.access.token_hashes import credential_of
 from fileserver.model.access.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
@@ -111,7 +112,7 @@ async def _update_admin(member: Member, name: bytes, secret: str) -> None:
 
 
 def _is_current_token(user: User, token: str) -> bool:
-    return bool(user.token) and user.credential_of(token.encode()) == user.credential
+    return bool(user.token) and credential_of(user, token.encode()) == user.credential
 
 
 async def _execute(member: Member, variable: str, command: Cas | RemoveUser | SetBucket | SetKey | SetUser) -> None:

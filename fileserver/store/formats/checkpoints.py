@@ -7,9 +7,10 @@ from functools import partial
 
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File
+from fileserver.model.fingerprints import fingerprint_of
 from fileserver.model.formats.record_kinds import record_lines, records_of
 from fileserver.model.formats.released.rule_lines import rule_lines
-from fileserver.model.schema import fingerprint_of, to_json
+from fileserver.model.schema import to_json
 from fileserver.model.versions import NAMED_FIELDS_SINCE
 from fileserver.store.formats.dumped_rows import dumped_row
 from fileserver.store.state import State

@@ -12,8 +12,8 @@ from fileserver.model.content.contents import (
     pieces_of,
 )
 from fileserver.model.files import Name
+from fileserver.model.fingerprints import fingerprint_of
 from fileserver.model.locks.file_locks import encode_spans
-from fileserver.model.schema import fingerprint_of
 from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
 from fileserver.store.tables import bucket_table, multipart_table
 from fileserver.store.tables.bucket_table import BucketTable

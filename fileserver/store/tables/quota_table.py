@@ -9,8 +9,8 @@ import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
+from fileserver.model.fingerprints import fingerprint_of
 from fileserver.model.quotas import Growth, Quota
-from fileserver.model.schema import fingerprint_of
 
 
 @attrs.define(eq=False)

@@ -9,7 +9,7 @@ import attrs
 from fileserver.model.access.revocations import HASHES_MAX, NAMES_MAX, RevokedSecrets, working_hashes
 from fileserver.model.access.users import User
 from fileserver.model.files import Name
-from fileserver.model.schema import fingerprint_of
+from fileserver.model.fingerprints import fingerprint_of
 
 
 @attrs.define(eq=False, repr=False)

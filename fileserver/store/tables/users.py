@@ -23,6 +23,7 @@ import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.access.revocations import is_salted_hash
+from fileserver.model.access.token_hashes import credential_of
 from fileserver.model.access.users import (
     ADMIN,
     ALL_RIGHTS,
@@ -45,7 +46,7 @@ from fileserver.model.access.users import (
 )
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.schema import fingerprint_of
+from fileserver.model.fingerprints import fingerprint_of
 from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
 from fileserver.store.refused import Refused
 from fileserver.store.tables.revocation_table import RevocationTable
@@ -131,7 +132,7 @@ class UserTable:
 
     def sign_in(self, name: Name, token: bytes) -> int:
         """Return the credential of a user with this token; 0 if there is none."""
-        return self.by_name.get(name, _NOBODY).credential_of(token)
+        return credential_of(self.by_name.get(name, _NOBODY), token)
 
     # Changes. They raise Refused. Their ``date_us`` is 0 before cluster version 5.
 

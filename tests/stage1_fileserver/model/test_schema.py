@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fileserver.model.fingerprints import fingerprint_of
 from fileserver.model.schema import (
     INT64_MAX,
     ClockUs,
@@ -20,7 +21,6 @@ from fileserver.model.schema import (
     Since,
     UnknownField,
     encode_json_word,
-    fingerprint_of,
     from_json,
     schema_of,
     to_json,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.access.users import BY_SERVER, Author, hash_token
+from fileserver.model.access.token_hashes import hash_token
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import (
     Flush,
     Result,

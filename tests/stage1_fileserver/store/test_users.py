@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.access.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Author, Rights, hash_token
+from fileserver.model.access.token_hashes import hash_token
+from fileserver.model.access.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Author, Rights
 from fileserver.model.commands import (
     ANY_VERSION,
     Aborted,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.server.service.access import describe_change
 from tests.support.fake_backend import Client, Server
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from fileserver.model.access.users import BY_SERVER, OPERATOR, Author, hash_token
+from fileserver.model.access.token_hashes import hash_token
+from fileserver.model.access.users import BY_SERVER, OPERATOR, Author
 from fileserver.model.commands import Proposal, RemoveUser, Result, SetUser
 from fileserver.store.store import Store
 from tests.support.store.commands import by, propose, run

@@ -13,7 +13,7 @@ from fileserver.lab.simulation.clients.line_client import SimulatedClient, gives
 from fileserver.lab.simulation.clients.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.commands import RequestId
 from fileserver.model.errors import Reason
 

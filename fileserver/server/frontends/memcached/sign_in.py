@@ -10,6 +10,7 @@ import re
 from enum import Enum, auto
 from typing import Final
 
+from fileserver.model.access.token_hashes import credential_of
 from fileserver.model.access.users import OPERATOR
 from fileserver.model.commands import name_in
 from fileserver.model.queries import SignIn
@@ -83,6 +84,6 @@ def classify(service: Service, caller: Caller, change: ChangeCall) -> Verdict:
         (user == OPERATOR and _match_generated_token(value))
         or access.is_operator_token(match[1])
         # The search hashes the value for every user, so it is only for clients whose value could be stored.
-        or (access.may_write(caller) and any(each.credential_of(match[1]) for each in users.by_name.values()))
+        or (access.may_write(caller) and any(credential_of(each, match[1]) for each in users.by_name.values()))
     )
     return Verdict.REFUSE if is_token else Verdict.STORE

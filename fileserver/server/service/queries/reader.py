@@ -13,7 +13,8 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from fileserver.model import answers, queries
-from fileserver.model.access.users import ANONYMOUS, ANYONE, GET, LEVELS, Author, Rights, User, is_within, matches_hash
+from fileserver.model.access.token_hashes import matches_hash
+from fileserver.model.access.users import ANONYMOUS, ANYONE, GET, LEVELS, Author, Rights, User, is_within
 from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop, Top
 from fileserver.model.answers import DONE, Answer, Contents, Excerpt, Files
 from fileserver.model.copies.progress import find_webhook

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from tests.support.gateway import Web, web_with_users
 
 ROOT = "Bearer root.secret"

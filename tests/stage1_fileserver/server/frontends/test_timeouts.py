@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits

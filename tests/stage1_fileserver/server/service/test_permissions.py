@@ -7,7 +7,8 @@ from io import BytesIO
 
 import pytest
 
-from fileserver.model.access.users import OldSecret, User, hash_token
+from fileserver.model.access.token_hashes import hash_token
+from fileserver.model.access.users import OldSecret, User
 from fileserver.model.commands import EndImport, Proposal, RequestId, SetUser
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Invalid, Reason

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.commands import (
     DECLARATIONS,
     Copy,

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from random import Random
 from typing import Final, NamedTuple
 
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.keeping.lifecycle import LIFECYCLE_RULES_MAX
 from fileserver.model.locks.file_locks import SPANS_MAX
 from tests.stage5_evidence.fuzzing.costs.web import WebRequest, is_web

@@ -6,7 +6,8 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from fileserver.model.access.users import SETTINGS_BYTES_MAX, hash_token
+from fileserver.model.access.token_hashes import hash_token
+from fileserver.model.access.users import SETTINGS_BYTES_MAX
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE

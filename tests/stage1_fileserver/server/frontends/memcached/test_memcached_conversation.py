@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from fileserver.model.access.users import hash_token
+from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.commands import EXPIRE_NOW, Proposal, Write
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason, Redirect
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
