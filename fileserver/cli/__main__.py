@@ -13,10 +13,11 @@ import gc
 import os
 import signal
 import sys
+import threading
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
@@ -87,7 +88,22 @@ def run(name: str, typed_name: str) -> None:
         program = import_module(f"{package}.{name}")
     atexit.register(gc.freeze)  # The exiting interpreter would search all that was created since for garbage.
     signal.signal(signal.SIGINT, at_interrupt)
-    program.main(prog_name=typed_name)
+    try:
+        program.main(prog_name=typed_name)
+    except SystemExit as end:
+        if name != "fs" or end.code or threading.active_count() > 1:
+            raise
+    else:
+        return
+    _exit_quickly()  # Only now have the exception's frames released their files.
+
+
+def _exit_quickly() -> NoReturn:
+    """Exit with status 0 as Python does, but without freeing each object, which takes 4% of a short command."""
+    atexit._run_exitfuncs()  # noqa: SLF001 - there is no public way
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(Exit.OK)
 
 
 start_cluster = partial(run, "start_cluster", "quintet-start-cluster")
