@@ -21,7 +21,8 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.spelling import exact_name
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
-from fileserver.client import DeniedError, HeldLock, LockLostError
+from fileserver.client import DeniedError, LockLostError
+from fileserver.client.locks.lock import HeldLock
 from fileserver.host.process.caller_environment import caller_environment
 from fileserver.host.process.exit_status import Exit
 

@@ -7,6 +7,7 @@ release wakes one waiter. Of the waiters that share a client, only the foremost 
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import socket
@@ -268,8 +269,6 @@ class Contender:
         # This can't be an error, because other programs take locks with a plain `cas`.
         if not is_lock(holder.file) and not self._has_warned:
             self._has_warned = True
-            import logging  # noqa: PLC0415 - it takes time, and only this rare warning needs it
-
             logging.getLogger("fileserver.client").warning(_UNMARKED, self.terms.name.decode())
         return True
 
