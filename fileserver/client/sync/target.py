@@ -149,6 +149,9 @@ class Target:
         try:
             if group:
                 await in_thread(self._flush_top)
+        except asyncio.CancelledError:  # Another download has failed. The next call keeps what has arrived.
+            self._group |= group
+            raise
         except OSError as error:
             for temporary, new in group.items():
                 self._discard(temporary)

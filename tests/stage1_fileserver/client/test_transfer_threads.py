@@ -3,9 +3,13 @@
 import asyncio
 import os
 import threading
+from contextlib import closing
 
 import pytest
 
+from fileserver.client.sync.file_systems import FileSystems
+from fileserver.client.sync.local import Directory
+from fileserver.client.sync.target import Replacement, Target
 from fileserver.client.sync.threads import in_thread
 
 
@@ -32,3 +36,25 @@ def test_a_cancelled_task_leaves_no_call_running() -> None:
         assert [each.is_alive() for each in threads] == [False]
 
     asyncio.run(cancel_during_call())
+
+
+def test_downloads_are_kept_if_their_flush_is_cancelled(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(FileSystems, "can_flush_whole", lambda *_: True)
+    monkeypatch.setattr("fileserver.client.sync.target.flush_whole", lambda _: None)
+    monkeypatch.setattr("fileserver.client.sync.target._FEW_FILES", 0)
+    outcomes: list[OSError | None] = []
+
+    async def download(target: Target) -> None:
+        target.open(None)
+        async with target.replacing(Replacement(b"file", None, None, None, outcomes.append)) as file:
+            file.write(b"content")
+        flushing = asyncio.create_task(target.publish_group())
+        await asyncio.sleep(0)
+        flushing.cancel()
+        await asyncio.wait([flushing])
+        await target.publish_group()
+        target.tidy()
+
+    with closing(Directory(bytes(tmp_path))) as directory:
+        asyncio.run(download(Target(directory, pytest.fail, may_unlock=False)))
+    assert (outcomes, (tmp_path / "file").read_text()) == ([None], "content")
