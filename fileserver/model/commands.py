@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 import attrs
 
 from fileserver.model.access.users import Author
-from fileserver.model.content.contents import Content, size_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, size_of
 from fileserver.model.errors import Error
 from fileserver.model.files import COUNTER_BYTES_MAX, FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.values import mutable, value
@@ -44,6 +44,8 @@ NOTE_BYTES_MAX: Final = 4096
 """The longest note of a `KeyedId`. It shares a request line with a name."""
 DOMAIN_BYTES_MAX: Final = 64 * 1024
 """The most that `SetDomain` carries."""
+LIFECYCLE_BYTES_MAX: Final = PIECE_BYTES
+"""The most that the encoded lifecycle rules of one bucket can take."""
 ALL_SETTINGS_BYTES_MAX: Final = 96 << 20
 """The most that `EndImport` carries. Folder admins can't bring about more, even with text that JSON has to escape."""
 

@@ -15,6 +15,7 @@ from fileserver.model.commands import (
     ALL_SETTINGS_BYTES_MAX,
     DECLARATIONS,
     DOMAIN_BYTES_MAX,
+    LIFECYCLE_BYTES_MAX,
     KeyedId,
     Proposal,
     RequestId,
@@ -22,7 +23,6 @@ from fileserver.model.commands import (
 from fileserver.model.content.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import with_flags
-from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.locks.file_locks import SPANS_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.s3.puts import put_of

@@ -14,21 +14,19 @@ from typing import Final, NamedTuple
 
 from fileserver.client.selection.paths import parent_of
 
-_TOKEN: Final = re.compile(
-    r"""
+# Most transfers have no patterns, so these expressions are compiled on first use.
+_TOKEN: Final = r"""(?xs)
       (?P<directories> (?<![^/]) \*{2,} / )
     | (?P<everything> (?<![^/]) \*{2,} \Z )
     | (?P<any> \*+ )
     | (?P<one> \? )
     | \[ (?P<negation> [!^]?+ ) (?P<set> \]?+ (?> (?: \[:[a-z]+:\] | \\. | [^\]\\] )* ) ) \]
     | (?: \\ | (?![\[\\]) ) (?P<literal> . )
-    """,
-    re.VERBOSE | re.DOTALL,
-)
+"""
 _WILDCARDS: Final = {"directories": "(?:.*/)?", "everything": ".+", "any": "[^/]*", "one": "[^/]"}
 _LAZY: Final = {_WILDCARDS["directories"]: "(?:.*?/)??", _WILDCARDS["any"]: "[^/]*?"}
 """The wildcards that can occur repeatedly, the wider one first, and their forms that match as little as possible."""
-_MEMBER: Final = re.compile(r"\[:([a-z]+):\]|\\?(.)(?:-\\?(.))?", re.DOTALL)
+_MEMBER: Final = r"(?s)\[:([a-z]+):\]|\\?(.)(?:-\\?(.))?"
 _ANY_NAME: Final = b"\0" * 99
 """No pattern can spell this name, so it stands for all that a wildcard matches."""
 _CLASSES: Final = {
@@ -132,7 +130,7 @@ def _rule(pattern: str) -> _Rule:
     text = text.removeprefix("/")
     position = 0
     while position < len(text):
-        if (token := _TOKEN.match(text, position)) is None:
+        if (token := re.compile(_TOKEN).match(text, position)) is None:
             raise ValueError(f"{pattern} has an unfinished {text[position]}: put \\ before it to match that character")
         parts.append(_translated(token))
         position = token.end()
@@ -159,7 +157,7 @@ def _translated(token: re.Match[str]) -> str:
     if token["literal"] is not None:
         return re.escape(token["literal"])
     members = []
-    for name, first, last in _MEMBER.findall(token["set"]):
+    for name, first, last in re.findall(_MEMBER, token["set"]):
         if name and name not in _CLASSES:
             raise ValueError(f"there is no class [:{name}:]; use one of {', '.join(_CLASSES)}")
         members.append(_CLASSES[name] if name else f"{re.escape(first)}-{re.escape(max(first, last))}")

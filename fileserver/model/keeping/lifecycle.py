@@ -11,7 +11,6 @@ import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.names import path_of
@@ -20,8 +19,6 @@ from fileserver.model.versions import SUPPORTED_VERSION
 
 LIFECYCLE_RULES_MAX: Final = 1000
 """For one bucket."""
-LIFECYCLE_BYTES_MAX: Final = PIECE_BYTES
-"""For the encoded rules of one bucket."""
 ID_LENGTH_MAX: Final = 255
 
 

@@ -104,8 +104,8 @@ def _load_identity(context: ssl.SSLContext, contents: TlsContents) -> None:
 def _as_file(text: str) -> Iterator[str]:
     """Provide a path with this text, since :mod:`ssl` loads keys only from files. On Linux it stays in memory."""
     if hasattr(os, "memfd_create") and _OPEN_FILES.is_dir():
-        with open(os.memfd_create("pem"), "w", encoding="ascii") as file:
-            file.write(text)
+        with open(os.memfd_create("pem"), "wb") as file:
+            file.write(text.encode("ascii"))
             file.flush()
             yield str(_OPEN_FILES / str(file.fileno()))
     else:

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.access.users import SETTINGS_BYTES_MAX
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, LIFECYCLE_BYTES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE
-from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX, LIFECYCLE_RULES_MAX
+from fileserver.model.keeping.lifecycle import LIFECYCLE_RULES_MAX
 from fileserver.model.locks.file_locks import SPANS_MAX
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.protocol.details import JSON_BYTES_MAX

@@ -20,12 +20,11 @@ from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.subresources.bucket_settings import etag_of
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.commands import ReplaceLifecycle, SetLifecycle
+from fileserver.model.commands import LIFECYCLE_BYTES_MAX, ReplaceLifecycle, SetLifecycle
 from fileserver.model.files import MICROSECONDS, PATH_BYTES_MAX, VERSION_MAX
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.keeping.lifecycle import (
     ID_LENGTH_MAX,
-    LIFECYCLE_BYTES_MAX,
     LIFECYCLE_RULES_MAX,
     LifecycleRule,
     encode_lifecycle,
