@@ -57,8 +57,8 @@ def check(
     modules_max: int,
     *,
     needed: Collection[str] = (),
-    classes_max: int = 21,
-    patterns_max: int = 24,
+    classes_max: int = 18,
+    patterns_max: int = 22,
 ) -> None:
     command = [sys.executable, "-c", COUNTING + code, *arguments]
     done = subprocess.run(command, env=os.environ | environment, capture_output=True, check=True, timeout=120)
@@ -74,12 +74,12 @@ def check(
 @pytest.mark.parametrize(
     ("line", "modules_max"),
     [
-        ("read kept", 92),
-        ("write new content", 94),
-        ("cas first 0 content", 94),
-        ("delete doomed", 94),
-        ("stat kept", 96),
-        ("list", 96),
+        ("read kept", 91),
+        ("write new content", 93),
+        ("cas first 0 content", 93),
+        ("delete doomed", 93),
+        ("stat kept", 95),
+        ("list", 95),
     ],
 )
 def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, monkeypatch):
@@ -94,7 +94,7 @@ def test_a_transfer_loads_little(server, line, tmp_path):
     (tmp_path / "file").write_text("content")
     arguments = ["fs", *(each.format(tmp_path) for each in line.split())]
     environment = {"QUINTET_SERVERS": str(server)}
-    check(FS, arguments, environment, 143, needed={"asyncio", "logging", "ssl"}, classes_max=28, patterns_max=34)
+    check(FS, arguments, environment, 140, needed={"asyncio", "logging", "ssl"}, classes_max=28, patterns_max=30)
 
 
 def test_a_put_to_the_leader_connects_once(server, tmp_path):
@@ -104,14 +104,29 @@ def test_a_put_to_the_leader_connects_once(server, tmp_path):
     assert subprocess.check_output(command, text=True, timeout=120).count("connecting") == 1
 
 
+def test_a_put_does_not_read_the_media_types_of_the_system(server, tmp_path):
+    (tmp_path / "page.html").write_text("content")
+    code = "import atexit, mimetypes; atexit.register(lambda: print(mimetypes.inited))"
+    command = [sys.executable, "-c", f"{code}; {FS}", "fs", "--servers", str(server), "put", tmp_path / "page.html"]
+    assert subprocess.check_output(command, text=True, timeout=120).split()[-1] == "False"
+    with Client([server]) as reader:
+        assert reader.info("page.html").attributes["content-type"] == "text/html"
+
+
+@pytest.mark.linux("bin/fs lock")
+def test_a_lock_loads_little(server):
+    arguments = ["fs", "lock", "job", "--", "true"]
+    check(FS, arguments, {"QUINTET_SERVERS": str(server)}, 110, needed={"logging"}, classes_max=21)
+
+
 def test_tls_loads_no_more_than_it_needs() -> None:
     code = "import sys, fileserver.client.drivers.encryption; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120).split()
-    assert SLOW.intersection(modules) == {"ssl"}
+    assert {*SLOW, "hashlib"}.intersection(modules) == {"ssl"}
 
 
 def test_the_help_loads_no_commands() -> None:
-    check(FS, ["fs", "--help"], {}, 90)
+    check(FS, ["fs", "--help"], {}, 89)
 
 
 @pytest.mark.linux("commands that other platforms refuse")
