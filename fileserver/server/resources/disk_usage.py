@@ -68,7 +68,8 @@ class DiskUsage:
         blobs = spare_bytes / (BLOCK_BYTES_MIN + self._block_bytes)  # The footer can begin another block.
         if self.inodes is not None:
             blobs = min(blobs, self._free_inodes_at_look - min(_UNTOUCHED_SHARE * self.inodes, _UNTOUCHED_INODES_MAX))
-        return max(int(blobs) - self._new_blobs, 0)
+        # The reserve takes as much again for the blobs that are on their way. The next look shows what is left.
+        return max(int(blobs / 2) - self._new_blobs, 0)
 
     async def watch(self, directory: Path, blobs: Sized = ()) -> None:
         """Look regularly until cancelled, in a thread: a disk that hangs mustn't stop the server's event loop."""
