@@ -7,9 +7,10 @@ from itertools import chain
 from typing import Final, TypeAlias, assert_never
 
 from fileserver.model import errors
-from fileserver.model.content.contents import Piece, pieces_of
+from fileserver.model.content.contents import Piece, cached_bytes_of, pieces_of
 from fileserver.model.errors import Error, Reason
 from fileserver.model.files import File
+from fileserver.store.content.medium import LOOSE_BYTES_MAX
 
 CLIENT_FLAGS: Final = (1 << 32) - 1
 """The flags that clients see as such."""
@@ -55,9 +56,12 @@ def encode_error(error: Error) -> bytes:
 
 def with_value(head: bytes, file: File) -> Reply:
     """Return a line followed by the file's content. Long content isn't copied."""
-    if file.size <= _JOINED_BYTES_MAX and type(file.content) is bytes:
-        return b"%b\r\n%b\r\n" % (head, file.content)
-    return chain((head + b"\r\n",), pieces_of(file.content), (b"\r\n",))
+    content = file.content
+    if type(content) is tuple and file.size <= LOOSE_BYTES_MAX:
+        content = cached_bytes_of(content) or content
+    if file.size <= _JOINED_BYTES_MAX and type(content) is bytes:
+        return b"%b\r\n%b\r\n" % (head, content)
+    return chain((head + b"\r\n",), pieces_of(content), (b"\r\n",))
 
 
 def joined(replies: Sequence[Reply]) -> Reply:

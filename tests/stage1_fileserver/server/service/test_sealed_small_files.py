@@ -6,6 +6,7 @@ import pytest
 
 from fileserver.model.commands import ANY_VERSION, Seal, Write
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.server.frontends.memcached.replies import with_value
 from fileserver.server.service.queries.streams import DUMPS_MAX
 from tests.support.fake_backend import Client
 
@@ -92,3 +93,9 @@ def test_a_dump_of_sealed_settings_does_not_wait_for_slow_dumps(client: Client) 
     assert client.takes_all().endswith(CONTENT + b"\r\nEND\r\n")
     client.sends(b"dump\r\n")
     assert client.takes_all().startswith(b"ERR_BUSY")
+
+
+def test_memcached_sends_a_cached_sealed_file_as_plain_bytes(client: Client) -> None:
+    file = client.backend.store.lookup(b"plain/sealed")
+    assert type(file.content) is tuple
+    assert [*with_value(b"VALUE", file)] == [b"VALUE\r\n", CONTENT, b"\r\n"]
