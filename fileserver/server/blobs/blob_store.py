@@ -133,8 +133,7 @@ class BlobStore:
         return bool(self.states.damaged) or any(each not in promised for each in chain(self.states.expected, unsaved))
 
     def _cache_limit_bytes(self) -> int:
-        resident_bytes = self._store.table.resident_bytes + self._store.kept.resident_bytes
-        return self.options.memory_bytes - resident_bytes - self.states.size_bytes[BlobState.UNSAVED]
+        return self.options.memory_bytes - self._store.loose_bytes - self.states.size_bytes[BlobState.UNSAVED]
 
     def _sealed(self, blob: Blob) -> None:
         if blob.id in self.states.saved and not self._node.disk_space.is_full:

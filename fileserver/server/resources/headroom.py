@@ -128,7 +128,7 @@ class Headroom:
             for server_id in sorted(members - {self._node.raft.server_id}):
                 self._node.send(server_id, message)
             self._looked.notify_all()
-        must_pace = Flag.SEALS in self._flags and Flag.PRESSED in self._flags
+        must_pace = Flag.SEALS in self._flags and self.is_pressed
         self._pacer.update(self._runtime.now_us(), own.next_number, len(members), is_active=must_pace)
 
     def _receive(self, sender: int, message: ApplicationMessage) -> None:
@@ -201,8 +201,13 @@ class Headroom:
         """Whether small files take too much of any member's memory."""
         return Flag.CROWDED in self._flags
 
+    @property
+    def is_pressed(self) -> bool:
+        """Whether such a member would soon refuse changes if the store grew."""
+        return Flag.PRESSED in self._flags
+
     async def until_crowded(self) -> None:
-        """Wait until they do."""
+        """Wait until small files take too much of a member's memory."""
         await self._looked.wait_for(lambda: self.is_crowded)
 
     @property

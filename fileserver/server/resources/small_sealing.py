@@ -2,7 +2,8 @@
 
 An index of small content would slow down every write. So the leader *sweeps* through the kept versions and the unpacked
 files, which include all that are worth sealing. A sweep spares the files that have changed during the pause before it.
-That pause is long, unless new content is filling the memory.
+That pause is long, unless new content is filling the memory. A large store may have nothing to seal for months, for
+example if its files have a TTL. So a sweep that finds nothing is followed by a pause in proportion to its cost.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ _SEALED_AT_ONCE: Final = 128
 _FILES_AT_ONCE: Final = 1000
 _LEAVES_AT_ONCE: Final = 32
 """Looking at this many takes about a millisecond."""
+_VERSIONS_PER_PAUSE: Final = 10_000
+"""Sweeping through this many takes a thousandth of a pause."""
 _DISK_WAIT_US: Final = 50_000
 _DISK_WAITS_MAX: Final = 50
 _WHOLE: Final = KEPT | HAS_CONTENT
@@ -57,12 +60,23 @@ class SmallSealing:
             await self._headroom.until_crowded()
             last_version = store.version
             state = last_version, store.loose_bytes
-            await self._pause()
+            await self._pause(1 if clean_state is None else self._pauses_after_clean_sweep())
             if self._is_wanted and state != clean_state:  # An idle store needs only one sweep that finds nothing.
                 is_clean = await self._sweep(last_version)
                 clean_state = state if is_clean else None
 
-    async def _pause(self) -> None:
+    def _pauses_after_clean_sweep(self) -> int:
+        store = self._store
+        return 1 + (len(store.table.files.unpacked.names) + store.kept.rows) // _VERSIONS_PER_PAUSE
+
+    async def _pause(self, count: int) -> None:
+        """Wait for several pauses, but only for one once a server is about to refuse changes."""
+        for _ in range(count):
+            await self._pause_once()
+            if self._headroom.is_pressed:
+                return
+
+    async def _pause_once(self) -> None:
         store = self._store
         growth_bytes_max = min(_GROWTH_BYTES_MAX, self._memory_bytes // 16)
         least_bytes = store.loose_bytes
