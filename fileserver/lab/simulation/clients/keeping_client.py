@@ -23,7 +23,8 @@ from fileserver.model.commands import RequestId
 from fileserver.model.errors import Reason
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import RuleState, VersionKind
-from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, lifecycle_checksum
+from fileserver.model.versions import CONDITIONAL_LIFECYCLES_SINCE
 
 CHANGED = (b"file-", b"own-")
 """The files that it may change. If names are shared, the lock, the mounts and memcached's keys are among them."""
@@ -86,6 +87,21 @@ class KeepingClient(ScriptedClient):
             if kind == "lifecycle" and self._environment.load.corner_cases:  # The leader is still applying the first.
                 yield from self._change(self._any_change(kind, name, prefix, at))
 
+    def _any_lifecycle(self, name: bytes) -> bytes:
+        """Return a request for a file's bucket. Some have a condition, which fails if another keeper comes first."""
+        rng = self._rng
+        bucket = name.partition(b"/")[0] + b"/"
+        soon_us = self._environment.wall_clocks.true_us() + rng.randint(-8_000_000, 2_000_000)
+        by_days = LifecycleRule("days", days=30)
+        by_date = LifecycleRule("date", date_us=soon_us)
+        # A rule would delete the markers of directories before their files.
+        due = [] if self._is_mounted(name) else [by_date]
+        rules = encode_lifecycle(rng.choice(([], [by_days], [by_days], [by_days, *due])))
+        condition = b""
+        if self._model.cluster_version >= CONDITIONAL_LIFECYCLES_SINCE and soon_us % 2:
+            condition = b" %d" % lifecycle_checksum(self._model.lifecycles.get(bucket, ()))
+        return b"lifecycle %b %d%b\r\n%b" % (bucket, len(rules), condition, rules)
+
     def _any_change(self, kind: str, name: bytes, prefix: bytes, at: int) -> list[bytes]:
         """Return one request, or those of a transaction."""
         rng = self._rng
@@ -96,13 +112,7 @@ class KeepingClient(ScriptedClient):
                 state = rng.choices((RuleState.KEEPING, RuleState.ENDED, RuleState.SUSPENDED), (5, 3, 1))[0]
                 return [b"keep %d " % state + b" ".join(map(rng.choice, (AGES_US, COUNTS, RULE_PREFIXES)))]
             case "lifecycle":
-                soon_us = self._environment.wall_clocks.true_us() + rng.randint(-8_000_000, 2_000_000)
-                by_days = LifecycleRule("days", days=30)
-                by_date = LifecycleRule("date", date_us=soon_us)
-                # A rule would delete the markers of directories before their files.
-                due = [] if self._is_mounted(name) else [by_date]
-                rules = encode_lifecycle(rng.choice(([], [by_days], [by_days], [by_days, *due])))
-                return [b"lifecycle %b/ %d\r\n%b" % (name.partition(b"/")[0], len(rules), rules)]
+                return [self._any_lifecycle(name)]
             case "purge":
                 one = b"%d 0 %b" % (self._any_version(name), name)
                 return [b"purge " + rng.choice((one, one, b"* 0 " + name, b"* 1 " + prefix, b"* 1"))]
@@ -171,6 +181,8 @@ class KeepingClient(ScriptedClient):
             return
         applied = environment.consistency.scripted_changes.get(once)
         if applied is None:
+            if any(gives_reason(reply, each) for each in (Reason.UPGRADING, Reason.UNRELEASED)):
+                return  # A server that is cut off may have missed the upgrade.
             raise Violation(f"{reply.line!r} for {requests}, which isn't in the log")
         if not tells(reply, applied.result):
             raise Violation(f"{reply.line!r} for {requests}, but the log has {applied}")
