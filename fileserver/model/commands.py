@@ -840,7 +840,7 @@ class NoteWebhook:
 
 @command(145, "retire webhook", since=11, needs_memory=False, needs_disk=False)
 class RetireWebhook:
-    """Forget the webhook for the prefix ``name`` that has this id."""
+    """Forget the webhook with this id, if its prefix begins with ``name``."""
 
     name: Name
     id: bytes

@@ -105,7 +105,7 @@ def notify(
     continues there on any machine. An existing --state file takes precedence. If the history no longer has the missed
     changes, each new file that still exists is reported, but deletions are lost.
     """
-    name = _checked_prefix(prefix)
+    name = _checked_prefix(prefix, may_be_short=off and _is_id(url or ""))
     if any(not each or each.startswith("*") for each in suffix):
         raise click.UsageError("--suffix needs the end of a path, such as .jpg, without a wildcard")
     if any(",." in each for each in suffix):
@@ -134,10 +134,14 @@ def notify(
                 _Webhook(record, wanted, endpoint, parallel, path, as_json).run()
 
 
-def _checked_prefix(prefix: str) -> Name:
+def _is_id(to: str) -> bool:
+    return re.fullmatch(f"[0-9a-f]{{{ID_DIGITS}}}", to) is not None
+
+
+def _checked_prefix(prefix: str, *, may_be_short: bool) -> Name:
     with explained_errors():
         name = encode_prefix(os.fsencode(prefix))
-    if bucket_of(name) in (b"", b"/") or name.startswith(b"s3://"):
+    if name.startswith(b"s3://") or (bucket_of(name) in (b"", b"/") and not may_be_short):
         raise click.UsageError("PREFIX has to begin with a bucket and its slash, such as photos/ or photos/new/")
     return name
 
@@ -151,8 +155,7 @@ def _endpoint(url: str | None, auth_file: Path | None = None, ca_file: Path | No
 
 
 def _turn_off(cluster: ClusterAccess, prefix: Name, to: str, wanted: Filter, *, as_json: bool) -> None:
-    is_id = re.fullmatch(f"[0-9a-f]{{{ID_DIGITS}}}", to)
-    name = to if is_id else webhook_id(key_of(prefix, _endpoint(to).url, wanted))
+    name = to if _is_id(to) else webhook_id(key_of(prefix, _endpoint(to).url, wanted))
     with reporting(as_json=as_json) as outcome, cluster.connected() as client:
         outcome.changed = positions.turn_off(client, prefix, name)
 

@@ -114,9 +114,15 @@ def turn_off(client: Client, prefix: Name, webhook_id: str) -> bool:
     try:
         is_removed = remove_record(client, prefix, webhook_id)
     except DeniedError:
-        fail(f"only the user of the webhook {webhook_id} and the admins of its prefix can remove it: sign in as one")
+        fail(
+            f"only the user of the webhook {webhook_id} and the admins of its prefix can remove it: sign in as one, "
+            "and give a prefix that this user can read completely"
+        )
     if is_removed:
         print(f"removed the webhook {webhook_id} with its position; it is listed again if its command still runs")
     else:
-        print("there is no such webhook: give its exact prefix, URL and filters, or its id from the status as --to")
+        print(
+            "there is no such webhook: give its exact prefix, URL and filters, or its id from the status as --to. "
+            "With an id, the start of the prefix is enough, and an admin of all files can give ''"
+        )
     return is_removed

@@ -1,10 +1,10 @@
-"""What the commands do with which standbys and webhooks report their progress, or are retired."""
+"""The handlers of the commands that record the progress of standbys and webhooks, or retire them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from fileserver.model.access.users import is_within
+from fileserver.model.access.users import BY_CERTIFICATE, OPERATOR, Author, is_within
 from fileserver.model.commands import NoteStandby, NoteWebhook, RetireStandby, RetireWebhook, SetWebhook
 from fileserver.model.copies.progress import (
     ID_DIGITS,
@@ -40,11 +40,6 @@ def _is_in_charge(record: ProgressRecord, changes: Changes) -> bool:
     return record.user == _user_of(changes) or is_within(record.prefix, changes.rights.admin)
 
 
-def _may_report(record: ProgressRecord, changes: Changes) -> bool:
-    """If readers could replace each other's reports, any of them could hide that a program has stopped."""
-    return not record.user or _is_in_charge(record, changes)
-
-
 def _check_space(state: State, new: ProgressRecord, changes: Changes) -> None:
     """Refuse a new record, so that neither one user nor the readers of single folders can crowd out the others."""
     reason = Reason.TOO_MANY_WEBHOOKS if new.is_webhook else Reason.TOO_MANY_STANDBYS
@@ -64,6 +59,11 @@ def _replace(state: State, removed: Iterable[ProgressRecord], *added: ProgressRe
 
 
 # Standbys
+
+
+def _may_report(record: ProgressRecord, changes: Changes) -> bool:
+    """If readers could replace each other's reports, any of them could hide that a copy has stopped."""
+    return not record.user or _is_in_charge(record, changes)
 
 
 def note_standby(command: NoteStandby, changes: Changes) -> None:
@@ -127,6 +127,19 @@ def _webhook_for(command: SetWebhook | NoteWebhook, state: State, changes: Chang
     return find_webhook(state.progress_records, command.name, command.key)
 
 
+def _with_id(state: State, name: bytes) -> ProgressRecord | None:
+    return next((it for it in state.progress_records if it.is_webhook and it.key[:ID_DIGITS] == name), None)
+
+
+def _is_orphaned(record: ProgressRecord, state: State) -> bool:
+    """Return whether a webhook's user has been removed, or may no longer read the prefix."""
+    if record.user == OPERATOR:
+        return False
+    if record.user not in state.users.by_name:
+        return True
+    return not is_within(record.prefix, state.users.rights(Author(record.user, BY_CERTIFICATE)).read)
+
+
 def set_webhook(command: SetWebhook, changes: Changes) -> None:
     """Create or move a webhook's record. What an admin creates goes to the user who then runs the webhook."""
     state = _state_for_report(command.name, changes)
@@ -144,6 +157,9 @@ def set_webhook(command: SetWebhook, changes: Changes) -> None:
         epoch=command.epoch,
     )
     if old is None:
+        # Ids are public. With a copied one, a reader could get an admin to remove somebody else's webhook.
+        if _with_id(state, command.key[:ID_DIGITS]):
+            raise Refused(Invalid(Reason.BAD_WEBHOOK))
         _check_space(state, record, changes)
         _replace(state, [], record)
     elif _is_in_charge(old, changes):
@@ -153,18 +169,19 @@ def set_webhook(command: SetWebhook, changes: Changes) -> None:
 
 
 def note_webhook(command: NoteWebhook, changes: Changes) -> None:
-    """Record a webhook's position, unless somebody has set it since the webhook last looked."""
+    """Record a webhook's position, unless somebody has set it since. A record without a user goes to the reporter."""
     state = _state_for_report(command.name, changes)
     old = _webhook_for(command, state, changes)
     if min(command.reporter, command.lag_us) < 0:
         raise Refused(Invalid(Reason.BAD_WEBHOOK))
     if old is None:
         raise Refused(NOT_FOUND)
-    if not _may_report(old, changes):
+    owner = b"" if _is_orphaned(old, state) else old.user
+    if owner and not _is_in_charge(old, changes):
         raise Refused(DENIED)
     if old.epoch != command.epoch:
         raise Refused(WrongVersion(old.version))
-    record = old._replace(version=command.version, reporter=command.reporter, user=old.user or _user_of(changes))
+    record = old._replace(version=command.version, reporter=command.reporter, user=owner or _user_of(changes))
     # A webhook that keeps restarting at the same event mustn't reset the lag.
     if command.version > old.version or command.version == state.version:
         record = record._replace(
@@ -175,14 +192,12 @@ def note_webhook(command: NoteWebhook, changes: Changes) -> None:
 
 
 def retire_webhook(command: RetireWebhook, changes: Changes) -> None:
-    """Forget a webhook with its position."""
+    """Forget a webhook with its position. Only full admins see prefixes in the status, so the start of one suffices."""
     state = _state_for_report(command.name, changes)
     changes.meter.charge(len(state.progress_records))
-    webhooks = [each for each in state.progress_records if each.is_webhook and each.prefix == command.name]
-    named = [each for each in webhooks if each.key[:ID_DIGITS] == command.id]
-    if not named:
+    record = _with_id(state, command.id)
+    if record is None or not record.prefix.startswith(command.name):
         raise Refused(NOT_FOUND)
-    retired = [each for each in named if _is_in_charge(each, changes)]
-    if not retired:
+    if not _is_in_charge(record, changes):
         raise Refused(DENIED)
-    _replace(state, retired)
+    _replace(state, [record])

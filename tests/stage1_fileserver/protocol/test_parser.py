@@ -382,7 +382,6 @@ def test_an_endless_telnet_option_is_not_held() -> None:
     [
         b"note-standby a id 0 0 0",
         b"retire-standby a",
-        b"set-webhook a 1 0 0",
         b"note-webhook a 1 1 0 0",
         b"retire-webhook a",
         b"track-changes",
@@ -393,6 +392,12 @@ def test_an_endless_telnet_option_is_not_held() -> None:
 def test_a_prefix_that_the_log_cannot_hold_is_refused(start: bytes) -> None:
     ((why, _),) = whys(parse(b"%b %b\r\n" % (start, b"x" * 8000)))
     assert "the prefix is longer than" in why
+
+
+@pytest.mark.parametrize("prefix", [b"b/\xff", b"b/\0", b"x" * 8000], ids=["invalid", "control", "long"])
+def test_a_webhooks_prefix_must_be_a_name_that_an_admin_can_type(prefix: bytes) -> None:
+    ((why, _),) = whys(parse(b"set-webhook a 1 0 0 %b\r\n" % prefix))
+    assert why.startswith(("the name", "the path"))
 
 
 def test_longest_line() -> None:

@@ -240,6 +240,49 @@ def test_a_position_from_an_admin_goes_to_the_user_who_runs_the_webhook():
     assert run(store, reached(9), author=ben) == DENIED
 
 
+@pytest.mark.parametrize("change", [RemoveUser(b"anna"), SetUser(b"anna", b"read a/part/", exists=True)])
+def test_the_record_of_a_user_who_lost_access_goes_to_the_next_one_who_runs_the_webhook(change):
+    store, anna, ben = store_with_users()
+    run(store, set_to(1), author=anna)
+    assert run(store, change) == 0
+    assert run(store, set_to(9), author=ben) == run(store, OFF, author=ben) == DENIED
+    assert run(store, reached(2), author=ben) == 0
+    assert webhooks(store) == [(2, 0, "ben")]
+
+
+def test_the_operator_keeps_its_record():
+    store, anna, _ = store_with_users()
+    assert run(store, set_to(1)) == run(store, reached(2)) == 0
+    assert run(store, reached(9), author=anna) == DENIED
+
+
+def test_an_admin_removes_a_webhook_without_knowing_its_whole_prefix():
+    store, anna, _ = store_with_users()
+    run(store, SetWebhook(b"a/hidden", KEY, 1, 0, only_if_missing=False), author=anna)
+    assert run(store, RetireWebhook(b"b/", KEY[:12]), author=add_user(store, b"cara", b"admin b/")) == NOT_FOUND
+    assert run(store, OFF, author=add_user(store, b"boss", b"admin a/")) == 0
+
+
+def test_other_readers_can_neither_change_a_webhook_nor_copy_its_id():
+    store, anna, ben = store_with_users()
+    others = [ben, add_user(store, b"cara", b"admin a/part/"), add_user(store, b"dan", b"read "), Author(anna.name)]
+    run(store, set_to(1), author=anna)
+    (record,) = store.progress_records
+    choose = Random(0).choice
+    for _ in range(300):
+        prefix = choose([b"", b"a/", b"a/part/"])
+        key = choose([KEY, KEY[:12] + b"0" * 20, b"f" * 32])
+        commands = [
+            SetWebhook(prefix, key, 1, 9, only_if_missing=False),
+            NoteWebhook(prefix, key, 1, 7, 9, 0),
+            RetireWebhook(prefix, key[:12]),
+            note(prefix=prefix, cluster_id=key),
+            RetireStandby(prefix, b""),
+        ]
+        run(store, choose(commands), author=choose(others))
+        assert [each for each in store.progress_records if each.is_webhook and each.key[:12] == KEY[:12]] == [record]
+
+
 @pytest.mark.parametrize("command", [set_to(10), set_to(1, epoch=-1), set_to(1, key=b"\xff" * 32), reached(1, -1)])
 def test_an_invalid_webhook_is_refused(command):
     assert run(store_with_files(), command).reason is Reason.BAD_WEBHOOK
@@ -247,8 +290,10 @@ def test_an_invalid_webhook_is_refused(command):
 
 def test_webhooks_are_limited_and_leave_standbys_alone():
     store, anna, _ = store_with_users()
-    results = [run(store, set_to(0, key=b"%032x" % number), author=anna) for number in range(RECORDS_PER_USER_MAX + 1)]
+    results = [
+        run(store, set_to(0, key=b"%02x" % number * 16), author=anna) for number in range(RECORDS_PER_USER_MAX + 1)
+    ]
     assert results[-1].reason is Reason.TOO_MANY_WEBHOOKS
-    assert run(store, note(prefix=b"a/", cluster_id=b"%032x" % 0), author=anna) == 0
+    assert run(store, note(prefix=b"a/", cluster_id=b"0" * 32), author=anna) == 0
     assert run(store, RetireStandby(b"", b"")) == NOT_FOUND
     assert (len(webhooks(store)), len(lags(store, 100))) == (RECORDS_PER_USER_MAX, 1)

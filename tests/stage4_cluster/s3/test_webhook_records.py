@@ -12,6 +12,8 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
+from fileserver.client.session import run
+from fileserver.model.commands import SetWebhook
 from tests.support.clusters import program_command
 from tests.support.programs import invoke, one_line
 from tests.support.webhooks import CREATED, Command, Receiver, notifying, position_in, version_in, wait_for
@@ -140,6 +142,13 @@ def test_a_reader_suffices_and_other_users_cannot_move_its_record(cluster, clien
         refused = notify(cluster, receiver, *options)
         assert (refused.returncode, "admin" in one_line(refused)) == (2, True)
     assert [(each["user"], each["version"]) for each in client.status()["webhooks"]] == [("hook", 0)]
+
+
+@pytest.mark.parametrize("prefix", [b"no-bucket", b"b/x"])
+def test_an_admin_can_remove_any_record_by_its_id(cluster, client, prefix):
+    run(client.session.call_idempotent([SetWebhook(prefix, b"a" * 32, 1, 0, only_if_missing=False)]))
+    assert fs(cluster, "notify", "", "--off", "--to", "a" * 12).returncode == 0
+    assert positions(client) == []
 
 
 @pytest.mark.parametrize("how", ["restore", "copy"])

@@ -37,6 +37,8 @@ class WebhooksModel:
         webhook = command.name, command.key
         old = self.positions.get(webhook)
         if isinstance(command, c.SetWebhook):
+            if old is None and any(key == command.key for _, key in self.positions):
+                return Invalid(Reason.BAD_WEBHOOK)
             if old is None or not command.only_if_missing:
                 self.positions[webhook] = Position(command.version, command.epoch, reporter=0)
         elif old is None:
@@ -49,7 +51,7 @@ class WebhooksModel:
 
     def _retire(self, command: c.RetireWebhook) -> int | Error:
         for prefix, key in self.positions:
-            if prefix == command.name and key.startswith(command.id):
+            if prefix.startswith(command.name) and key.startswith(command.id):
                 del self.positions[prefix, key]
                 return 0
         return NOT_FOUND
