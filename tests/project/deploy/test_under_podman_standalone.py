@@ -103,5 +103,6 @@ def test_the_service_of_the_guide() -> None:
 
         run(guide("mv ~/s3.new", "minio.md"))
         run("docker compose down; sed -i s/s3-data/s3-restored/ compose.yml")
-        assert "restored, as they were" in run(guide("--name s3-restore", "minio.md"))
+        restore = guide("--name s3-restore", "minio.md").replace("restore - <", "restore --yes - <")  # For "assets".
+        assert "restored, as they were" in run(restore)
         run_application(SECOND_USE)
