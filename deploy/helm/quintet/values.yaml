@@ -1,8 +1,10 @@
 # One server without TLS. docs/minio.md has the instructions, and translates the values of MinIO's charts.
 
+# The chart obeys global.imageRegistry, global.imagePullSecrets, global.storageClass and global.defaultStorageClass.
+
 image:
   repository: quintet
-  # The default is the chart's appVersion.
+  # The default is the chart's appVersion. Keep the quotes, or YAML reads 1.0 as 1.
   tag: ""
   pullPolicy: IfNotPresent
 # For example: [{name: my-registry}]
@@ -23,10 +25,23 @@ auth:
 # For example: [{name: uploads}, {name: assets, policy: download}]
 buckets: []
 
+# Each webhook posts the changes under a prefix to a URL, from a pod and a claim of its own. For example:
+#   thumbnails:
+#     prefix: uploads/
+#     url: https://thumbnails:8443/events
+#     # The rest is optional.
+#     suffixes: [.jpg, .png]
+#     only: created # or removed
+#     parallel: 16
+#     authSecret: {name: thumbnails, key: token} # a bearer token, or a value for Authorization
+#     caSecret: {name: thumbnails-tls, key: ca.crt}
+#     skipExisting: true # Don't report the files that exist when the webhook first starts.
+webhooks: {}
+
 # The claim outlives the release. A later release with the same name and namespace uses it again.
 persistence:
   size: 10Gi
-  # Empty selects the cluster's default class, and "-" a volume without a class.
+  # Also for the webhooks' claims. Empty selects the global class, or else the cluster's default. "-" means no class.
   storageClass: ""
   # A claim to use instead. It must be empty, or have the data of an earlier release of this chart.
   existingClaim: ""
@@ -35,7 +50,7 @@ persistence:
 encryptedDisks: false
 
 # Memory limits the number of objects; see docs/sizing.md. A server needs at least 512Mi.
-# The limit defaults to 1Gi, or to the requested memory from 1000Mi up.
+# The limit defaults to 1Gi, or to the requested memory if that is more. The limits apply to each webhook too.
 resources:
   requests:
     cpu: 100m
@@ -46,6 +61,8 @@ service:
   port: 9000
   # The web page and /metrics.
   httpPort: 8180
+  # For quintet-fs and the Python client.
+  clientPort: 8080
 
 # An Ingress for S3. Its controller must pass on the Host header and the path unchanged, and allow large bodies.
 ingress:
@@ -64,6 +81,7 @@ clusterDomain: cluster.local
 nameOverride: ""
 fullnameOverride: ""
 
+# These apply to the webhooks' pods too.
 podAnnotations: {}
 podLabels: {}
 # On OpenShift, which assigns the ids, the chart leaves out runAsUser, runAsGroup and fsGroup.

@@ -45,7 +45,20 @@ EVERYTHING: Final = {
     "clusterDomain": "example.internal",
     "podLabels": {"team": "shop", "app.kubernetes.io/name": "other"},
     "podAnnotations": {"note": "1"},
+    "webhooks": {
+        "thumbnails": {
+            "prefix": "uploads/$(HOME)/",
+            "url": "https://app/events?a=1",
+            "suffixes": [".jpg", ".png"],
+            "only": "created",
+            "parallel": 16,
+            "authSecret": {"name": "app", "key": "token"},
+            "caSecret": {"name": "app-tls", "key": "ca.crt"},
+            "skipExisting": True,
+        },
+    },
 }
+WEBHOOK: Final = {"prefix": "uploads/", "url": "http://app:8000/events"}
 
 
 def helm(*arguments: str | Path, values: dict[str, Any]) -> subprocess.CompletedProcess[str]:
@@ -53,11 +66,19 @@ def helm(*arguments: str | Path, values: dict[str, Any]) -> subprocess.Completed
     return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=False)
 
 
-def render(values: dict[str, Any], chart: Path = CHART, release: str = "shop") -> dict[str, Any]:
-    """Return the objects by kind."""
-    done = helm("template", release, chart, "--namespace", "prod", values=values)
+def render_all(values: dict[str, Any], *options: str, chart: Path = CHART, release: str = "shop") -> list[Any]:
+    done = helm("template", release, chart, "--namespace", "prod", *options, values=values)
     assert done.returncode == 0, done.stderr
-    return {each["kind"]: each for each in yaml.safe_load_all(done.stdout)}
+    return list(yaml.safe_load_all(done.stdout))
+
+
+def render(values: dict[str, Any], *options: str, chart: Path = CHART, release: str = "shop") -> dict[str, Any]:
+    """Return the server's objects by kind."""
+    return by_kind(render_all(values, *options, chart=chart, release=release), "standalone")
+
+
+def by_kind(objects: list[Any], component: str) -> dict[str, Any]:
+    return {it["kind"]: it for it in objects if it["metadata"]["labels"]["app.kubernetes.io/component"] == component}
 
 
 def pod_of(objects: dict[str, Any]) -> dict[str, Any]:
@@ -124,7 +145,7 @@ def test_the_values_reach_the_pod_and_the_claim() -> None:
 
 def test_the_defaults_are_one_restricted_server_whose_claim_is_kept() -> None:
     objects = render(MINIMAL)
-    assert objects.keys() == {"Secret", "PersistentVolumeClaim", "Service", "StatefulSet"}
+    assert objects.keys() == {"Secret", "ConfigMap", "PersistentVolumeClaim", "Service", "StatefulSet"}
     assert objects["StatefulSet"]["spec"]["replicas"] == 1
     assert objects["PersistentVolumeClaim"]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
     container = container_of(objects)
@@ -148,7 +169,7 @@ def test_rendering_is_repeatable_and_a_new_secret_replaces_the_pod() -> None:
 def test_an_existing_secret_and_claim_are_used_instead_of_new_ones() -> None:
     auth = {"existingSecret": "minio", "rootUserSecretKey": "rootUser", "rootPasswordSecretKey": "rootPassword"}
     objects = render({"auth": auth, "persistence": {"existingClaim": "restored"}})
-    assert objects.keys() == {"Service", "StatefulSet"}
+    assert objects.keys() == {"ConfigMap", "Service", "StatefulSet"}
     assert secret_references(objects) == [{"name": "minio", "key": key} for key in ("rootUser", "rootPassword")]
     assert pod_of(objects)["spec"]["volumes"][0]["persistentVolumeClaim"] == {"claimName": "restored"}
 
@@ -158,7 +179,7 @@ def test_the_chart_works_as_a_dependency_with_an_alias_and_a_condition(tmp_path:
     dependency = {"name": "quintet", "version": "0.0.0", "alias": "minio", "condition": "minio.enabled"}
     parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
     (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
-    objects = render({"global": {"region": "eu"}, "minio": {"enabled": True, **MINIMAL}}, tmp_path)
+    objects = render({"global": {"region": "eu"}, "minio": {"enabled": True, **MINIMAL}}, chart=tmp_path)
     assert objects["Service"]["metadata"]["name"] == "shop-minio"
 
 
@@ -168,14 +189,17 @@ def test_a_long_release_name_leaves_room_for_the_pods_revision_label() -> None:
     assert render(MINIMAL, release="shop.v2")["StatefulSet"]["metadata"]["name"] == "shop-v2-quintet"
 
 
-@pytest.mark.parametrize(("kind", "size"), [("requests", "2Gi"), ("limits", "512Mi")])
+@pytest.mark.parametrize(
+    ("kind", "size"),
+    [("requests", "2Gi"), ("requests", "1.5G"), ("limits", "512Mi"), ("limits", "0.5Gi"), ("limits", 2**30)],
+)
 def test_one_memory_value_never_leaves_the_request_above_the_limit(kind, size):
     pod = render(MINIMAL | {"resources": {kind: {"memory": size}}})["StatefulSet"]["spec"]["template"]["spec"]
     resources = pod["containers"][0]["resources"]
     assert resources["requests"].get("memory", size) == resources["limits"]["memory"] == size
 
 
-@pytest.mark.parametrize("size", ["64Mi", "128M", "256Mi", "0.25Gi"])
+@pytest.mark.parametrize("size", ["64Mi", "128M", "256Mi", "0.25Gi", "262144Ki", 2**28])
 def test_a_small_memory_request_does_not_lower_the_limit(size):
     """Applications' charts request this little for MinIO, which then has no limit."""
     resources = container_of(render(MINIMAL | {"resources": {"requests": {"memory": size}}}))["resources"]
@@ -192,6 +216,24 @@ def test_a_small_memory_request_does_not_lower_the_limit(size):
         ({"buckets": [{"name": "uploads", "policy": "public"}]}, "policy"),
         ({"buckets": [{"name": "one,two"}]}, "name"),
         ({"ingress": {"enabled": True}}, "ingress.hosts"),
+        ({"resources": {"limits": {"memory": "128Mi"}}}, "at least 512Mi"),
+        ({"resources": {"limits": {"memory": "1024m"}}}, "at least 512Mi"),
+        ({"resources": {"limits": {"memory": 1024}}}, "at least 512Mi"),
+        ({"resources": {"limits": {"memory": "1GB"}}}, "memory"),
+        ({"resources": {"requests": {"memory": "2Gi"}, "limits": {"memory": "1Gi"}}}, "exceeds the limit"),
+        ({"persistence": {"size": "10"}}, "size"),
+        ({"service": {"httpPort": 8080}}, "service.clientPort"),
+        ({"image": {"tag": 1.10}}, "quotes"),
+        ({"image": {"repository": "quintet:1"}}, "repository"),
+        ({"global": {"imageRegistry": "https://mirror.example.com"}}, "imageRegistry"),
+        ({"auth": {"rootUser": "operator", "rootPassword": SECRET}}, "reserved"),
+        ({"auth": {"existingSecret": "s3", "rootUserSecretKey": "root-password"}}, "two keys"),
+        ({"buckets": [{"name": "assets"}, {"name": "assets", "policy": "download"}]}, "assets twice"),
+        ({"webhooks": {"Big_Files": WEBHOOK}}, "Big_Files"),
+        ({"webhooks": {"a": WEBHOOK | {"prefix": "uploads"}}}, "prefix"),
+        ({"webhooks": {"a": WEBHOOK | {"url": "app:8000"}}}, "url"),
+        ({"webhooks": {"a": WEBHOOK | {"suffixes": ["*.jpg"]}}}, "suffixes"),
+        ({"webhooks": {"a": WEBHOOK | {"caSecret": {"name": "tls", "key": "ca.crt"}}}}, "https://"),
     ],
 )
 def test_a_mistake_is_refused_by_name(values: dict[str, Any], named: str) -> None:
@@ -205,3 +247,60 @@ def test_an_invalid_secret_is_refused_without_quoting_it(secret: str) -> None:
     done = helm("template", CHART, values={"auth": {"rootPassword": secret}})
     assert "auth.rootPassword needs 20 to 128" in done.stderr
     assert secret not in done.stderr
+
+
+def test_secrets_from_files_lose_their_line_ends() -> None:
+    data = render({"auth": {"rootUser": "root\n", "rootPassword": f"{SECRET}\r\n"}})["Secret"]["data"]
+    assert [base64.b64decode(data[key]).decode() for key in ("root-user", "root-password")] == ["root", SECRET]
+
+
+def test_a_tag_of_digits_stays_as_it_is() -> None:
+    """Helm reads it as a float from a file, and as an integer from its command line."""
+    assert container_of(render(MINIMAL | {"image": {"tag": 4815162}}))["image"] == "quintet:4815162"
+    assert container_of(render(MINIMAL, "--set", "image.tag=4815162"))["image"] == "quintet:4815162"
+
+
+@pytest.mark.parametrize("repository", ["shop/quintet", "localhost/shop/quintet", "example.com:5000/shop/quintet"])
+def test_the_global_values_reach_every_pod_and_claim(repository: str) -> None:
+    shared = {"imageRegistry": "mirror.example.com", "imagePullSecrets": ["a", {"name": "b"}], "storageClass": "fast"}
+    own = {"image": {"repository": repository, "tag": "1"}, "imagePullSecrets": [{"name": "a"}, "c"]}
+    rendered = render_all(MINIMAL | own | {"global": shared, "webhooks": {"a": WEBHOOK}})
+    for component in ("standalone", "webhook-a"):
+        objects = by_kind(rendered, component)
+        pod = pod_of(objects)["spec"]
+        assert {it["image"] for it in pod["initContainers"] + pod["containers"]} == {
+            "mirror.example.com/shop/quintet:1"
+        }
+        assert pod["imagePullSecrets"] == [{"name": name} for name in "abc"]
+        assert objects["PersistentVolumeClaim"]["spec"]["storageClassName"] == "fast"
+
+
+@pytest.mark.parametrize(("own", "expected"), [("", "shared"), ("own", "own"), ("-", "")])
+def test_the_charts_storage_class_precedes_the_global_one(own: str, expected: str) -> None:
+    objects = render(MINIMAL | {"global": {"defaultStorageClass": "shared"}, "persistence": {"storageClass": own}})
+    assert objects["PersistentVolumeClaim"]["spec"]["storageClassName"] == expected
+
+
+def test_a_webhook_gets_its_options_and_not_the_admins_secret() -> None:
+    rendered = render_all(EVERYTHING)
+    objects = by_kind(rendered, "webhook-thumbnails")
+    container = container_of(objects)
+    identity = ["uploads/$$(HOME)/", "--to=https://app/events?a=1", "--suffix=.jpg", "--suffix=.png", "--only=created"]
+    files = ["--auth-file=/run/receiver/auth", "--to-ca=/run/receiver/ca.pem"]
+    state = "--state=/var/lib/quintet/position"
+    assert container["command"] == ["quintet-fs", "notify", *identity, state, "--parallel=16", *files]
+    assert secret_references(objects) == []
+    pod = pod_of(objects)
+    assert pod["spec"]["initContainers"][0]["command"][4:] == ["shop-quintet", "now", *identity]
+    assert {key: pod["spec"][key] for key in SCHEDULING} == SCHEDULING
+    service = by_kind(rendered, "standalone")["Service"]["spec"]
+    assert not service["selector"].items() <= pod["metadata"]["labels"].items()
+    assert {"name": "client", "port": 8080, "targetPort": "client"} in service["ports"]
+
+
+def test_webhooks_leave_the_server_running_and_have_names_of_their_own() -> None:
+    release = "a" * 53
+    rendered = render_all(MINIMAL | {"webhooks": {"a": WEBHOOK, "b": WEBHOOK, "disabled": None}}, release=release)
+    assert by_kind(rendered, "standalone") == render(MINIMAL, release=release)
+    names = {each["metadata"]["name"] for each in rendered if each["kind"] == "StatefulSet"}
+    assert [len(each) for each in names] == [52, 52, 52]

@@ -26,14 +26,26 @@ LIBRARIES: Final = ("boto3", "botocore", "s3transfer", "jmespath", "dateutil", "
 APPLICATION: Final = """
 apiVersion: v1
 kind: Pod
-metadata: {name: app}
+metadata: {name: app, labels: {name: app}}
 spec:
   terminationGracePeriodSeconds: 1
   securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
   containers:
     - name: app
       image: localhost/quintet:1
-      command: [sleep, infinity]
+      command:
+        - python3
+        - -c
+        - |
+          import http.server, json, os
+          class Receiver(http.server.BaseHTTPRequestHandler):
+              def do_POST(self):
+                  event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                  line = f"received {event['Key']} with {self.headers['Authorization']}\\n"
+                  os.write(1, line.encode())  # Threads would mix the parts of a print.
+                  self.send_response(204)
+                  self.end_headers()
+          http.server.ThreadingHTTPServer(("", 8000), Receiver).serve_forever()
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       env:
         - {name: AWS_ENDPOINT_URL, value: "http://{{ .Release.Name }}-quintet:9000"}
@@ -44,6 +56,11 @@ spec:
         - {name: PYTHONPATH, value: /libraries}
       volumeMounts: [{name: libraries, mountPath: /libraries}]
   volumes: [{name: libraries, emptyDir: {}}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: app}
+spec: {selector: {name: app}, ports: [{port: 8000}]}
 """
 PRELUDE: Final = """
 import boto3, random, urllib3
@@ -65,6 +82,7 @@ print(*(bucket["Name"] for bucket in s3.list_buckets()["Buckets"]))
 """
 NEW_SECRET: Final = "Zq8/w3+Lr5Tn0xKd7Vb2Hs9="
 UPGRADE: Final = "helm upgrade --install shop . --wait"
+WEBHOOK: Final = "shop-quintet-webhook-thumbnails"
 RELEASES: Final = "development/releases.md"
 START_REGISTRY: Final = """
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=machine1 -addext subjectAltName=DNS:machine1 \\
@@ -93,13 +111,18 @@ def in_shop(line: str) -> str:
     return "cd ~/shop\n" + line.replace("registry.example.com", "localhost")
 
 
+def yaml_in_guide(beginning: str, page: str) -> str:
+    blocks = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs" / page).read_text())
+    (block,) = (each for each in blocks if each.startswith(beginning))
+    return block
+
+
 def create_application_chart(machine: ContainerMachine) -> None:
-    blocks = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/minio.md").read_text())
-    (dependency,) = (block for block in blocks if block.startswith("dependencies:"))
-    (values,) = (block for block in blocks if block.startswith("quintet:"))
+    dependency = yaml_in_guide("dependencies:", "minio.md")
     files = {
         "Chart.yaml": f"apiVersion: v2\nname: shop\nversion: 1.0.0\n{dependency}",
-        "values.yaml": values,
+        "values.yaml": yaml_in_guide("quintet:", "minio.md"),
+        "webhooks.yaml": yaml_in_guide("quintet:", "webhooks.md"),
         "templates/pod.yaml": APPLICATION,
     }
     machine.run("mkdir -p ~/shop/templates")
@@ -122,6 +145,12 @@ def await_service(machine: ContainerMachine, name: str) -> None:
     machine.run(f"kubectl rollout status statefulset {name} --timeout 5m")
     address = machine.run(f"kubectl get service {name} -o jsonpath={{.spec.clusterIP}}")
     until("the Service works", lambda: machine.succeeds(f"curl --fail --max-time 5 {address}:8180/readyz"))
+
+
+def restore_to_new_claim(machine: ContainerMachine) -> str:
+    """Return the claim's name. The backup has a public bucket, for which the guide asks for ``--yes``."""
+    script = guide("RESTORED=", "minio.md").replace("restore -", "restore --yes -")
+    return machine.run(in_shop(f"BACKUP=~/chosen\n{script}")).split()[-1]
 
 
 def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
@@ -159,7 +188,7 @@ def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
 
     # The backup has the previous secret, and lacks the newest bucket.
     machine.run(application("s3.delete_object(Bucket='uploads', Key='large')"))
-    claim = run("BACKUP=~/chosen\n" + guide("RESTORED=", "minio.md")).split()[-1]
+    claim = restore_to_new_claim(machine)
     run(f"echo '  persistence: {{existingClaim: {claim}}}' >>values.yaml; {UPGRADE}")
     assert checked_buckets() == ["assets", "uploads", "videos"]
     run("kubectl get pvc shop-quintet")
@@ -167,6 +196,66 @@ def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
     old_pod = run("kubectl get pod shop-quintet-0 -o jsonpath={.metadata.uid}")
     run(guide("kubectl rollout restart", "minio.md"))
     assert run("kubectl get pod shop-quintet-0 -o jsonpath={.metadata.uid}") != old_pod
+    run("helm uninstall shop --cascade foreground --wait")
+
+
+def test_a_webhook_misses_no_upload(machine: ContainerMachine) -> None:
+    def run(line: str) -> str:
+        return machine.run(in_shop(line))
+
+    def upload(key: str) -> None:
+        machine.run(application(f"s3.put_object(Bucket='uploads', Key='{key}')"))
+
+    def count(key: str) -> int:
+        return machine.run("kubectl logs app").count(f"received uploads/{key} with Bearer sesame")
+
+    def server_log() -> str:
+        return machine.attempt("kubectl logs shop-quintet-0 --container check-claim").stdout
+
+    with_webhooks = f"{UPGRADE} --values webhooks.yaml"
+    machine.run("kubectl delete pvc,secret --all; rm -rf ~/shop")
+    create_application_chart(machine)
+    run(guide("helm dependency update", "minio.md"))
+    copy_boto3_to_application(machine)
+    await_service(machine, "shop-quintet")
+    upload("existing.jpg")
+    run(f"kubectl create secret generic app --from-literal=webhook-token=sesame; {with_webhooks}")
+    upload("first.jpg")
+    until("the events arrive", lambda: count("existing.jpg") and count("first.jpg"))
+    assert "read uploads/" in run(f"kubectl exec {WEBHOOK}-0 -- quintet-fs users")
+    assert machine.attempt(f"kubectl exec {WEBHOOK}-0 -- quintet-fs write uploads/a b").returncode == 2
+    assert machine.attempt(f"kubectl exec {WEBHOOK}-0 -- quintet-fs read private/a").returncode == 2
+
+    # Its pod is gone during an upload.
+    run(f"kubectl scale statefulset {WEBHOOK} --replicas 0; kubectl wait --for=delete --timeout 5m pod/{WEBHOOK}-0")
+    upload("meanwhile.jpg")
+    run(f"kubectl scale statefulset {WEBHOOK} --replicas 1")
+    until("the new pod catches up", lambda: count("meanwhile.jpg"))
+    assert count("existing.jpg") == 1
+
+    run(guide("/set-position", "webhooks.md").replace("4711", "0"))
+    until("all files are reported again", lambda: count("existing.jpg") == count("meanwhile.jpg") == 2)
+
+    # After a restore, the position means nothing.
+    run("kubectl exec shop-quintet-0 -- quintet-fs backup --with-keys - >~/chosen")
+    claim = restore_to_new_claim(machine)
+    run(f"{with_webhooks} --set quintet.persistence.existingClaim={claim}")
+    await_service(machine, "shop-quintet")
+    upload("restored.jpg")
+    until("the restored files are reported", lambda: count("existing.jpg") == 3 and count("restored.jpg"))
+
+    # A rollback must not serve the data from before the restore, and can itself be rolled back.
+    run("helm rollback shop")
+    until("the server refuses the old claim", lambda: f"persistence.existingClaim={claim}" in server_log())
+    assert not machine.succeeds("kubectl exec shop-quintet-0 --container quintet -- true")
+    run("helm rollback shop --wait")
+    await_service(machine, "shop-quintet")
+    upload("last.jpg")
+    until("delivery goes on", lambda: count("last.jpg"))
+
+    run(f"{UPGRADE} --set quintet.persistence.existingClaim={claim}")
+    run(guide("users remove webhook-", "webhooks.md").splitlines()[0])
+    assert "webhook" not in run("kubectl exec shop-quintet-0 -- quintet-fs users")
     run("helm uninstall shop --cascade foreground --wait")
 
 

@@ -568,7 +568,7 @@ def test_credentials_survive_the_move_to_a_server_with_a_public_name(local_volum
 def test_the_webhook_service_of_the_guide_posts_events_across_restarts(set_variables, tmp_path):
     guide = (ROOT / "docs/webhooks.md").read_text()
     (receiver,) = re.findall(r"(?s)```python\n(.*?)```", guide)
-    (text,) = re.findall(r"(?s)```yaml\n(.*?)```", guide)
+    (text,) = re.findall(r"(?s)```yaml\n(services:.*?)```", guide)
     local = {"${S3_SECRET}": SECRET, "s3:8080": "127.0.0.2:8080", "app:": "127.0.0.1:", "/var/lib/quintet": tmp_path}
     for old, new in local.items():
         text = text.replace(old, str(new))

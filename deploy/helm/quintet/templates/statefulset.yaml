@@ -19,26 +19,38 @@ spec:
       labels:
         {{- merge (include "quintet.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
+        kubectl.kubernetes.io/default-container: quintet
         # The server reads its credentials when it starts, so new ones have to replace the pod.
         checksum/auth: {{ toJson .Values.auth | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        {{- $context := .Values.podSecurityContext }}
-        {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
-        {{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
-        {{- end }}
-        {{- toYaml $context | nindent 8 }}
+      {{- include "quintet.podSettings" . | nindent 6 }}
+      initContainers:
+        - name: check-claim
+          {{- include "quintet.containerSettings" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              [ "${CURRENT:-$MOUNTED}" = "$MOUNTED" ] && exit
+              echo "this revision mounts the claim $MOUNTED, but the release has since moved to $CURRENT, as after a restore:" \
+                "upgrade with persistence.existingClaim=$CURRENT. To serve the earlier data instead, run:" \
+                "kubectl --namespace {{ .Release.Namespace }} delete configmap {{ include "quintet.fullname" . }}-claim" >&2
+              exit 2
+          env:
+            - name: MOUNTED
+              value: {{ include "quintet.claimName" . | quote }}
+            - name: CURRENT
+              valueFrom:
+                configMapKeyRef: {name: {{ include "quintet.fullname" . }}-claim, key: claim, optional: true}
+          resources:
+            {{- include "quintet.resources" . | nindent 12 }}
       containers:
         - name: quintet
-          image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "quintet.containerSettings" . | nindent 10 }}
           args: [standalone]
-          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: QUINTET_ADMIN_USER
               valueFrom:
@@ -59,6 +71,7 @@ spec:
           ports:
             - {name: s3, containerPort: 8380}
             - {name: http, containerPort: 8180}
+            - {name: client, containerPort: 8080}
           # Reading the files from disk takes a while if there are many.
           startupProbe:
             httpGet: {path: /livez, port: http}
@@ -74,35 +87,10 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            {{- $resources := deepCopy (default dict .Values.resources) }}
-            {{- $requested := dig "requests" "memory" "1Gi" $resources }}
-            {{- /* A request that was copied from MinIO's values is often less than the server needs. */}}
-            {{- $isSmall := regexMatch "^([0-9]{1,3}Mi?|0[.][0-9]+Gi?)$" (toString $requested) }}
-            {{- $limit := dict "limits" (dict "memory" (ternary "1Gi" $requested $isSmall)) }}
-            {{- merge $resources $limit | toYaml | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            {{- include "quintet.resources" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quintet}
       volumes:
         - name: data
           persistentVolumeClaim:
             claimName: {{ include "quintet.claimName" . | quote }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.affinity }}
-      affinity:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
