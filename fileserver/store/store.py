@@ -67,6 +67,7 @@ from fileserver.model.versions import (
     STAGING_DEADLINES_SINCE,
     TOMBSTONE_TTL_SINCE,
     UNUSED_BYTES_COUNT_SINCE,
+    WHOLE_TRANSACTIONS_REMEMBERED_SINCE,
 )
 from fileserver.store.commands.executor import execute_batch
 from fileserver.store.content.blob_table import Sealer
@@ -293,6 +294,7 @@ class Store(State):
         self.cluster_version = cluster_version
         self.history.replaced.records_details = cluster_version >= HISTORY_DETAILS_SINCE
         self.history.charges_copied_tails = cluster_version >= COPIED_TAILS_CHARGED_SINCE
+        self.history.remembers_whole_transactions = cluster_version >= WHOLE_TRANSACTIONS_REMEMBERED_SINCE
         self.kept.upgrade(cluster_version)
         self.users.cluster_version = cluster_version
         self.meter.is_enforced = cluster_version >= METERED_WORK_SINCE

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import attrs
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -10,13 +11,12 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from fileserver.model.content.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File
+from fileserver.model.versions import SUPPORTED_VERSION, WHOLE_TRANSACTIONS_REMEMBERED_SINCE
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.slots import CHANGE_BYTES
 from tests.support.effort import examples
-from tests.support.store.commands import (
-    joined,
-)
+from tests.support.store.commands import delete_all, joined, new_store, run, write
 
 NAMES = st.sampled_from([b"a", b"b", b"c"])
 CONTENTS = st.binary(max_size=9) | st.sampled_from([PIECE_BYTES - 1, 3 * PIECE_BYTES]).map(lambda size: b"x" * size)
@@ -150,3 +150,16 @@ def test_a_range_of_changes_may_be_empty() -> None:
     history = History()
     history.add_write(b"a", file_with(b""), 0, b"")
     assert [*history.changes(1, 1)] == [*history.changes(2, 9)] == []
+
+
+@pytest.mark.parametrize("cluster_version", [WHOLE_TRANSACTIONS_REMEMBERED_SINCE - 1, SUPPORTED_VERSION])
+def test_a_large_transaction_stays_until_its_last_change_is_old(cluster_version: int) -> None:
+    store = new_store(History(1, changes_min=10), cluster_version)
+    run(store, *[write(b"a/%d" % number) for number in range(600)])
+    deletions = range(601, 1201)
+    run(store, delete_all(b"a/"))
+    run(store, *[write(b"b")] * 9)
+    is_whole = store.history.first_version <= deletions.start
+    assert is_whole == (cluster_version >= WHOLE_TRANSACTIONS_REMEMBERED_SINCE)
+    run(store, write(b"b"))
+    assert store.history.first_version >= deletions.stop - 10

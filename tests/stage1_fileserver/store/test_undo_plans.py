@@ -240,8 +240,9 @@ def test_a_period_beyond_the_history_is_unknown():
 
 
 def test_a_period_that_begins_in_a_partly_forgotten_transaction_is_unknown():
-    store = new_store(History(limit_bytes=2000, changes_min=10))
+    store = new_store(History(limit_bytes=4000, changes_min=10))
     run(store, together(*(write(b"s/%d" % number, b"x" * 20) for number in range(400))))
+    run(store, *[write(b"elsewhere")] * 10)  # The transactions of the last changes stay whole.
     assert 2 < store.history.first_version < 400
     scope = scope_of(store, 2)
     assert (scope.first_version, scope.unknown_prefixes) == (1, (b"s/",))

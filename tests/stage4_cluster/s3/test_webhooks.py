@@ -217,6 +217,18 @@ def test_waiting_events_outlast_the_history_and_the_log_names_no_secret(cluster,
     assert "hush" not in command.output + state.read_text()
 
 
+def test_a_folder_that_is_deleted_at_once_outlasts_a_tiny_history(cluster, client, receiver, state):
+    for first in (0, 700):
+        with client.transaction() as transaction:
+            for number in range(first, first + 700):
+                transaction.write(f"b/{number}.{'txt' if number % 100 else 'jpg'}", b"x")
+    with notifying(state, cluster.servers, "b/", receiver.url, "--suffix", ".jpg") as command:
+        client.delete_all("b/")
+        client.write("b/last.jpg", b"")
+        assert [name for name, _ in receiver.until("b/last.jpg")] == [*[REMOVED] * 14, CREATED]
+    assert "left the history" not in command.output
+
+
 def test_after_a_gap_each_new_file_is_reported_by_version(cluster, client, receiver, state):
     with notifying(state, cluster.servers, "b/", receiver.url):
         client.write("b/old", b"")

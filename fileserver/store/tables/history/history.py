@@ -67,6 +67,7 @@ class History(ChangeLog):
     first_with_lost_marks: int = attrs.field(default=0, init=False)
     """Earlier changes come from a snapshot without `LOST_VERSION`, so they may only seem to have replaced nothing."""
     charges_copied_tails: bool = attrs.field(default=False, init=False)
+    remembers_whole_transactions: bool = attrs.field(default=False, init=False)
 
     @property
     def small_bytes(self) -> int:

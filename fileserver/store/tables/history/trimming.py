@@ -14,7 +14,8 @@ The budget for edits also holds at most `EDITED_MAX` lineages.
 
 The first two drop only content, and the changes stay. The third removes changes, in two stages. A slot is first
 *emptied*: it loses its content, the versions that it replaced, and the lineages that no later change refers to. It is
-*forgotten* later, once it is no longer among the last ``changes_min`` changes.
+*forgotten* later, once no change of its transaction is among the last ``changes_min`` changes. Otherwise the deletion
+of a large folder would push itself out of a small history, and even a watch that is up to date would miss it.
 
 Small replaced content has no budget of its own, because it is usually the content of an earlier change, which is
 counted already. But deleting many old files adds much replaced content with cheap changes. So slots are also emptied
@@ -159,8 +160,11 @@ def _empty_oldest_slot(history: History) -> None:
 
 
 def _forget_emptied_slots(history: History) -> None:
-    """Move ``first_version`` past the emptied slots, except those with the last ``changes_min`` changes."""
-    first_needed = history.place_of(history.next_version - history.changes_min)
+    """Move ``first_version`` past the emptied slots, except the transactions of the last ``changes_min`` changes."""
+    needed_version = history.next_version - history.changes_min
+    if history.remembers_whole_transactions:
+        needed_version = history.transactions.start_of(needed_version)
+    first_needed = history.place_of(needed_version)
     count = min(history.emptied_slots, first_needed)
     if count < FORGOTTEN_SLOTS_MIN:
         return
