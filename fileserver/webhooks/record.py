@@ -186,7 +186,6 @@ class Recorder:
             self._foreign_reports.append(found)
             self._foreign_report_at = time.monotonic()
         if len(self._foreign_reports) > 2:
-            self._epoch = None  # Leave the record to the rival.
             raise RivalCopy
         return time.monotonic() < self._foreign_report_at + _TAKEOVER_HEARTBEATS * HEARTBEAT_SECONDS
 

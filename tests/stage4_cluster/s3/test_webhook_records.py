@@ -130,14 +130,20 @@ def test_a_second_copy_gives_way(cluster, client, start):
     assert "another copy" in second.output
 
 
-def test_a_reader_suffices_and_other_users_cannot_move_its_record(cluster, client, receiver, start, monkeypatch):
+def test_a_reader_suffices_and_others_cannot_move_its_record(cluster, client, receiver, start, monkeypatch, tmp_path):
     client.users.add("root", admin=[""])
     client.users.remove("anyone")
-    start(cluster, QUINTET_USER="hook", QUINTET_TOKEN=client.users.add("hook", read=["b/"]))
-    receiver.answer(503)
+    hook = start(cluster, QUINTET_USER="hook", QUINTET_TOKEN=client.users.add("hook", read=["b/"]))
+    hook.terminate()
+    assert hook.wait(30) == 0
     client.write("b/a", b"")
-    monkeypatch.setenv("QUINTET_USER", "other")
-    monkeypatch.setenv("QUINTET_TOKEN", client.users.add("other", write=["b/"]))
+    login = {"QUINTET_USER": "other", "QUINTET_TOKEN": client.users.add("other", write=["b/"])}
+    for name, value in login.items():
+        monkeypatch.setenv(name, value)
+    other = start(cluster, "--state", tmp_path / "state", **login)
+    other.wait_for_output("belongs to the user hook")
+    client.write("b/b", b"")
+    assert receiver.until("b/b") == [(CREATED, "b/a"), (CREATED, "b/b")]  # Delivery goes on without recording.
     for options in (("--set-position", "now"), ("--off",)):
         refused = notify(cluster, receiver, *options)
         assert (refused.returncode, "admin" in one_line(refused)) == (2, True)

@@ -40,3 +40,13 @@ def test_the_reports_of_a_standby_leave_the_last_space_to_the_admin():
     assert admin.asks(report) == b"OK\r\n"
     admin.backend.refused = NotApplied(Reason.DISK_FULL)
     assert admin.asks(report).startswith(b"ERR_INTERNAL not applied: no room")
+
+
+def test_a_full_disk_refuses_a_webhooks_reports_but_lets_it_begin_and_end():
+    key = b"a" * 32
+    admin = Client()
+    assert admin.asks(b"auth operator %b\r\n" % OPERATOR_TOKEN) == b"OK\r\n"
+    admin.backend.refused = NotApplied(Reason.DISK_FULL)
+    assert admin.asks(b"set-webhook %b 1 0 1 b/\r\n" % key) == b"OK\r\n"
+    assert admin.asks(b"note-webhook %b 1 1 0 0 b/\r\n" % key).startswith(b"ERR_INTERNAL not applied: no room")
+    assert admin.asks(b"retire-webhook %b b/\r\n" % key[:12]) == b"OK\r\n"
