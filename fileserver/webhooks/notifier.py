@@ -175,7 +175,6 @@ class Notifier:
         if resets:
             changes = changes[resets[-1] + 1 :]
             self._fill_gap(changes[0].version - 1 if changes else until)
-        changes = self._ask(partial(self._source.without_locks, changes))
         self._add(backlog.events_in(changes, now_us()), until)
 
     def _fill_gap(self, until: int) -> None:

@@ -21,7 +21,6 @@ from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import CopyRecords, Details, EventPage, FoundVersion
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version
-from fileserver.model.locks.lock_marks import was_lock
 from fileserver.model.queries import FindVersion, GetStatus, Info, ListCopyRecords, Log, Query
 from fileserver.model.s3.version_ids import id_of
 from fileserver.webhooks.backlog import CREATED, Event
@@ -86,8 +85,6 @@ class Source:
         self._connection: int | None = None
         """The watcher's count of disconnections while it has the connection that `connect` has made."""
         self._is_checked = False
-        self._locks: set[Name] = set()
-        """The names that are known to be locks at the version that `without_locks` has reached."""
 
     @property
     def is_connected(self) -> bool:
@@ -121,34 +118,13 @@ class Source:
         """End the watch."""
         self._watcher.close()
 
-    def without_locks(self, changes: Sequence[Change]) -> list[Change]:
-        """Return the next changes, except for those of locks. In doubt, a file counts as data."""
-        lock_versions = self._lock_versions([it for it in changes if it.what == "write" and it.expires_in_seconds])
-        remaining = []
-        for change in changes:
-            name = bytes(change.name)
-            is_release = name in self._locks and change.what in ("delete", "expire")
-            self._locks.discard(name)
-            if change.version in lock_versions:
-                self._locks.add(name)
-            elif not is_release:
-                remaining.append(change)
-        return remaining
-
-    def _lock_versions(self, expiring: Sequence[Change | ListedFile]) -> set[int]:
-        replies = self._ask([Info(bytes(it.name), version=it.version) for it in expiring])
-        return {reply.file.version for reply in replies if isinstance(reply, Details) and was_lock(reply.file)}
-
     def files(self) -> Iterator[ListedFile]:
-        """Yield all files except locks, holding only one page at a time."""
-        self._locks = set()
+        """Yield all files, holding only one page at a time."""
         after = b""
         while True:
             page = self._client.list(self._prefix, after=after, limit=_PAGE_FILES)
             self._check()
-            lock_versions = self._lock_versions([each for each in page if each.expires_in_seconds])
-            self._locks |= {bytes(each.name) for each in page if each.version in lock_versions}
-            yield from (each for each in page if each.version not in lock_versions)
+            yield from page
             if len(page) < _PAGE_FILES:
                 return
             after = page[-1].name

@@ -4,7 +4,6 @@ import re
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
@@ -158,30 +157,12 @@ def test_purged_versions_keep_their_events_but_not_their_metadata(receiver, stat
     assert object_in(receiver.accepted[0]).keys() == {"key", "size", "sequencer"}
 
 
-def test_locks_are_not_reported_but_other_expiring_files_are(receiver, state):
-    with testing.cluster() as cluster, Client(cluster.servers) as client:
-        assert fs(cluster.servers, "notify", "b/", "--state", state, "--set-position", "now").returncode == 0
-        client.write("b/abandoned", b"", expires_in_seconds=1, attributes={"quintet-lock": "1"})
-        wait_for(lambda: not client.exists("b/abandoned"))
-        with notifying(state, cluster.servers, "b/", receiver.url):
-            with client.lock("b/job"):
-                pass
-            client.write("b/job", b"", expires_in_seconds=100)
-            client.delete("b/job")
-            client.write("b/last", b"")
-            assert receiver.until("b/last") == [(CREATED, "b/job"), (REMOVED, "b/job"), (CREATED, "b/last")]
-
-
-def test_a_lock_is_not_reported_after_a_gap(cluster, client, receiver, state):
-    assert fs(cluster.servers, "notify", "b/", "--state", state, "--set-position", "now").returncode == 0
-    with ExitStack() as stack:
+def test_a_lock_is_reported_like_any_file(cluster, client, receiver, state):
+    with notifying(state, cluster.servers, "b/", receiver.url):
         with client.lock("b/job"):
-            client.write("b/first", b"")
-            overrun_history(client)
-            stack.enter_context(notifying(state, cluster.servers, "b/", receiver.url))
-            receiver.until("b/first")
+            pass
         client.write("b/last", b"")
-        assert receiver.until("b/last") == [(CREATED, "b/first"), (CREATED, "b/last")]
+        assert receiver.until("b/last") == [(CREATED, "b/job"), (REMOVED, "b/job"), (CREATED, "b/last")]
 
 
 def test_a_server_that_runs_alone_is_not_taken_for_another_cluster(receiver, state):
