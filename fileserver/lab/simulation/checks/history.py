@@ -94,6 +94,8 @@ class HistoryChecker:
                 self._last_without_details = kept.version
             if self.has_history:
                 self._check_forgotten(kept)
+                if history.remembers_whole_transactions and kept.first_version != self._kept[-1].first_version:
+                    self._check_recent_transactions(kept)
             self._kept.append(kept)
             return
         expected = self._kept[bisect_left(self._kept, index, key=_index_of)]
@@ -101,6 +103,12 @@ class HistoryChecker:
             kept = attrs.evolve(kept, used_bytes=expected.used_bytes)
         if kept != expected and not (self.limits_vary and kept.version == expected.version):
             raise Violation(f"a server remembers {kept}, and another one {expected}")
+
+    def _check_recent_transactions(self, kept: Kept) -> None:
+        needed = kept.version + 1 - self._limits.changes
+        start = next((each[0] for each in reversed(self._model.transactions) if needed in each), needed)
+        if kept.first_version > max(start, self._model.first_version):
+            raise Violation(f"a part of the transaction that begins at version {start} was forgotten too early: {kept}")
 
     def _check_forgotten(self, kept: Kept) -> None:
         if kept.first_version < self._model.first_version:
