@@ -1,7 +1,7 @@
 """Move events from the cluster to the receiver.
 
 One thread reads, so changes are collected before the history drops them, however slow the receiver is. Another runs
-Trio, with a task for each POST. The caller saves the position.
+Trio, with a task for each concurrent POST. The caller saves the position.
 """
 
 from __future__ import annotations
@@ -70,6 +70,7 @@ class Notifier:
         """Guards the backlog, the count of POSTs and the receiver's problems."""
         self._stopped: Final = threading.Event()
         self._has_work = trio.Event()
+        self._sending: Final = trio.CancelScope()
         self._trio: trio.lowlevel.TrioToken | None = None
         self._bodies: Final = OrderedDict[int, bytes]()
         self._failure: BaseException | None = None
@@ -104,6 +105,7 @@ class Notifier:
         with self._changed:
             self._changed.notify_all()
             self._changed.wait_for(lambda: not self._posting, _STOP_SECONDS)
+        self._call_in_trio(self._sending.cancel)
 
     def progress(self) -> DeliveryStatus:
         """Return the position, and what holds it back."""
@@ -130,9 +132,12 @@ class Notifier:
             self._stopped.set()
 
     def _wake_sender(self) -> None:
+        self._call_in_trio(lambda: self._has_work.set())  # noqa: PLW0108 - the event gets replaced
+
+    def _call_in_trio(self, function: Callable[[], None]) -> None:
         if self._trio is not None:
             with suppress(trio.RunFinishedError):
-                self._trio.run_sync_soon(lambda: self._has_work.set())  # noqa: PLW0108 - the event gets replaced
+                self._trio.run_sync_soon(function)
 
     def _wait_until(self, condition: Callable[[], object]) -> None:
         with self._changed:
@@ -193,19 +198,23 @@ class Notifier:
 
     async def _send_all(self) -> None:
         self._trio = trio.lowlevel.current_trio_token()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._receiver.close_idle_connections)
-            while not self._stopped.is_set():
-                event = await self._next_event()
-                if event is None:
-                    continue
-                body = await self._body_of(event)
-                with self._changed:
-                    if not self._stopped.is_set():
-                        self._posting += 1
-                        nursery.start_soon(self._post, event, body)
-            await trio.sleep(_STOP_SECONDS)
-            nursery.cancel_scope.cancel()
+        with self._sending:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._receiver.close_idle_connections)
+                while not self._stopped.is_set():
+                    if event := await self._next_event():
+                        await self._start_post(event, nursery)
+
+    async def _start_post(self, event: Event, nursery: trio.Nursery) -> None:
+        body = await self._body_of(event)
+        with self._changed:
+            if self._stopped.is_set():
+                return
+            self._posting += 1
+        if self._parallel == 1:  # A task would cost two more turns of the scheduler.
+            await self._post(event, body)
+        else:
+            nursery.start_soon(self._post, event, body)
 
     async def _next_event(self) -> Event | None:
         """Return an event to post. If there is none, or no room for it, wait until that may have changed."""
