@@ -603,8 +603,9 @@ def _webhooks(status: ServerStatus, _server: str) -> _Found:
     """Name neither the prefix nor the exact lag, as for standbys."""
     for webhook in late_webhooks(status):
         advice = (
-            "Check that `notify` is running, and read its log. If you have stopped it for good, or changed its URL or "
-            f"filters, run `bin/fs notify PREFIX --off --to {webhook.id}`."
+            "Check that `notify` is running, and read its log. If you have changed its URL or filters, give the new "
+            "command this webhook's version from the status with --set-position, so that no event is skipped. Then, or "
+            f"if you have stopped it for good, run `bin/fs notify PREFIX --off --to {webhook.id}`."
         )
         if status.read_only:
             advice = "Its position can't be recorded while the disks are full, so see the log of `notify`."

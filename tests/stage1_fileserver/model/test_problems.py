@@ -284,6 +284,11 @@ def test_full_disks_explain_a_silent_standby() -> None:
     assert "disks are full" in advice["webhook_behind"]
 
 
+def test_a_replaced_webhook_passes_on_its_position_before_it_is_removed() -> None:
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | {"webhooks": [{"id": "3fa2", "behind_seconds": 301}]}))
+    assert problem.advice.index("--set-position") < problem.advice.index("--off --to 3fa2")
+
+
 def test_a_recent_restore_stands_in_for_a_backup():
     status = ServerStatus.parse({"leader": 1} | backup(None) | {"last_restore": "2030-01-03T11:00:00.000000Z"})
     assert problems_of(status) == []
