@@ -55,7 +55,7 @@ class CommitGuard:
             return None
         index = min(self.commit_index, raft.persisted_index)
         term = raft.log.term_at(index)
-        return (term, index) if term else None
+        return EntryId(term, index) if term else None
 
     def admits(self, message: AppendEntries) -> bool:
         """Return whether Raft may see a message."""

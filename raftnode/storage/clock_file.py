@@ -47,7 +47,7 @@ def read_commit(filesystem: FileSystem, directory: Path) -> EntryId:
     """Return the committed entry that the file names, or NO_ENTRY. Raises OSError."""
     with opened(filesystem, directory / CLOCK_NAME) as handle:
         data = read_if_possible(filesystem, handle, _READING.size, _READING.size) or b""
-    return _decode(data) or NO_ENTRY
+    return EntryId(*(_decode(data) or NO_ENTRY))
 
 
 def _encode(first: int, second: int) -> bytes:

@@ -69,7 +69,7 @@ def _groups(paths: Sequence[bytes], whole: range) -> Iterator[tuple[Name | None,
         if len(group) < _BY_PREFIX_MIN:
             yield from ((None, range(at, at + 1)) for at in group)
             continue
-        shared = commonprefix([paths[group[0]], paths[group[-1]]])  # noqa: RUF071 - it needn't end with a slash
+        shared = commonprefix([paths[group[0]], paths[group[-1]]]) or b""  # noqa: RUF071 - it may end anywhere
         if len(group) <= _FILES_MAX and (prefix := _as_prefix(shared, paths, group)):
             yield prefix, group
         else:
