@@ -305,7 +305,7 @@ class ClusterBackend:
 
     def refuses_kept_deletes(self) -> bool:
         """See Backend."""
-        return self.memory.refuses_kept_deletes(self.store.kept.tombstones) or self.headroom.others_refuse_kept_deletes
+        return self.headroom.refuses_kept_deletes
 
     def allowance_left_bytes(self) -> int:
         """See Backend."""

@@ -25,6 +25,7 @@ from fileserver.server.blobs.condition import Condition
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.memory_use import resident_bytes
 from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.resources.recent_deletes import RecentDeletes
 from fileserver.server.resources.sealing import IDLE_LOOK_US, LOOK_US
 from fileserver.server.service.write_pacer import WritePacer
 from fileserver.store.content.medium import SEALED_BYTES_MIN
@@ -102,6 +103,7 @@ class Headroom:
     """Those of all members together, at the last look."""
     _reports: dict[int, _Report] = attrs.field(factory=dict, init=False)
     _heard_us: dict[int, int] = attrs.field(factory=dict, init=False)
+    _recent_deletes: RecentDeletes = attrs.field(factory=RecentDeletes, init=False)
     _looked: Condition = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -120,6 +122,7 @@ class Headroom:
                 self._look()
 
     def _look(self) -> None:
+        self._count_deletes()
         own = self._own_report(self._own_flags())
         self._flags = Flag(own.flags) | self._flags_of_others()
         members = self._node.raft.configuration.members
@@ -153,9 +156,17 @@ class Headroom:
 
     # This server
 
+    def _count_deletes(self) -> None:
+        store = self._store
+        if not self._node.has_caught_up_once or store.unfinished_import is not None:  # Old deletes are arriving.
+            self._recent_deletes.reset()
+        else:
+            deleted_from_disk_max = min(store.kept.tombstones, store.kept.ropes)
+            self._recent_deletes.update(self._runtime.now_us(), deleted_from_disk_max)
+
     def _own_flags(self) -> Flag:
         flags = self._memory_flags()
-        if self._memory.refuses_kept_deletes(self._store.kept.tombstones):
+        if self._memory.refuses_kept_deletes(self._recent_deletes.count):
             flags |= Flag.REFUSES_KEPT_DELETES
         if self.has_cold_files:
             flags |= Flag.HAS_COLD_FILES
@@ -211,9 +222,9 @@ class Headroom:
         await self._looked.wait_for(lambda: self.is_crowded)
 
     @property
-    def others_refuse_kept_deletes(self) -> bool:
-        """Whether another member needs the rest of its memory to undo deletes."""
-        return Flag.REFUSES_KEPT_DELETES in self._flags_of_others()
+    def refuses_kept_deletes(self) -> bool:
+        """Whether any member needs the rest of its memory to undo deletes."""
+        return Flag.REFUSES_KEPT_DELETES in self._flags
 
     def allowed_blobs(self, wanted: int) -> int:
         """Return how many of some small files the leader may seal now. It waits for slow disks to take them all."""

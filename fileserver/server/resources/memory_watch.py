@@ -43,11 +43,9 @@ RECOVERY_FRACTION: Final = 1 / 4
 """The part of the reserve that a restore or a revert must leave free. Deleting and undeleting a small file takes about
 a KiB, and the command that does it often runs on the same machine."""
 KEPT_DELETES_FRACTION: Final = 1 / 2
-_UNDO_BYTES: Final = 200
-"""Deletes under a rule leave that part of the reserve free, and this much for each deleted file."""
-_EARLY_UNDO_BYTES: Final = 500
-_EARLY_FILES: Final = 20_000
-"""The first files that come back take more, because they stay unpacked, and fill the history."""
+_UNDO_BYTES: Final = 1600
+"""Deletes under a rule leave that part of the reserve free, and this much for each deleted file. That is what bringing
+back an S3 object takes, with its new version and its change in the history."""
 RESUME_FACTOR: Final = 9 / 8
 RESUME_SECONDS: Final = 10
 """A refusal ends once this many reserves are free, or once the reserve itself has been free for this long."""
@@ -151,12 +149,12 @@ class MemoryWatch:
             self._measure()
 
     def refuses_kept_deletes(self, deleted_files: int) -> bool:
-        """Return whether the rest of the memory is needed to bring back the files that rules have kept."""
-        if self.refusal is None or self.free_bytes is None or self.reserve_bytes is None:
+        """Return whether the rest of the memory is needed to bring back this many files that rules have kept."""
+        if self.free_bytes is None or self.reserve_bytes is None:
             return False
-        undo_bytes = deleted_files * _UNDO_BYTES + min(deleted_files, _EARLY_FILES) * _EARLY_UNDO_BYTES
-        needed_bytes = KEPT_DELETES_FRACTION * self.reserve_bytes + undo_bytes
-        return self.free_bytes < min(needed_bytes, self.reserve_bytes)
+        # Less than the reserve causes no refusal while the process has memory to use again, as after a purge.
+        usable_bytes = self.free_bytes if self.refusal is not None else max(self.free_bytes, self.reserve_bytes)
+        return usable_bytes < KEPT_DELETES_FRACTION * self.reserve_bytes + deleted_files * _UNDO_BYTES
 
     def use_if_low(self) -> MemoryUse | None:
         """Return what takes the memory; None while there is plenty, or if that can't be measured."""

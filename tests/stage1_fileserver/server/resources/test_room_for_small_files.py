@@ -12,8 +12,10 @@ from fileserver.host.process.free_memory import Memory
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.headroom import is_crowded
 from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.resources.recent_deletes import RecentDeletes
 
 MIB = 1 << 20
+HOUR_US = 3600_000_000
 
 
 @pytest.mark.parametrize("usable_mib", [130, 330, 1300, 23_000])
@@ -59,8 +61,30 @@ async def test_a_quarter_of_a_disk_stays_free(
 def test_the_more_is_deleted_the_more_memory_is_left_for_undoing_it() -> None:
     watch = MemoryWatch()
     watch.update(Memory(total_bytes=512 * MIB, free_bytes=200 * MIB), 100 * MIB)
-    assert not watch.refuses_kept_deletes(10_000_000)
+    assert not watch.refuses_kept_deletes(50_000)
+    assert watch.refuses_kept_deletes(100_000)
+    assert watch.refusal is None
     watch.update(Memory(total_bytes=512 * MIB, free_bytes=80 * MIB), 200 * MIB)
     assert not watch.refuses_kept_deletes(0)
-    assert watch.refuses_kept_deletes(100_000)
+    assert watch.refuses_kept_deletes(20_000)
     assert watch.has_room_for_recovery
+
+
+def test_deletes_go_on_in_the_memory_that_a_purge_has_freed() -> None:
+    watch = MemoryWatch()
+    watch.update(Memory(total_bytes=512 * MIB, free_bytes=60 * MIB), 200 * MIB)
+    assert watch.refuses_kept_deletes(0)
+    watch.update(Memory(total_bytes=512 * MIB, free_bytes=60 * MIB), 100 * MIB)
+    assert not watch.refuses_kept_deletes(20_000)
+
+
+def test_only_the_deletes_of_the_last_day_count_and_no_purged_ones() -> None:
+    deletes = RecentDeletes()
+    counts = []
+    for hour, total in (0, 1000), (0, 1300), (20, 1500), (25, 1600), (25, 100), (26, 150):
+        deletes.update(hour * HOUR_US, total)
+        counts.append(deletes.count)
+    assert counts == [0, 300, 500, 100, 0, 50]
+    deletes.reset()
+    deletes.update(26 * HOUR_US, 9000)
+    assert deletes.count == 0

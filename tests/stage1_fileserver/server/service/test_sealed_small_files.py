@@ -71,16 +71,31 @@ def test_a_write_that_waited_while_the_server_was_suspended_is_not_applied(clien
         (b"purge * 0 kept/", False),
     ],
 )
+@pytest.mark.parametrize("refusal", [None, NotApplied(Reason.MEMORY_FULL)], ids=["writable", "full"])
 def test_deletes_stop_before_their_kept_versions_take_the_last_memory(
-    client: Client, change: bytes, is_refused: bool
+    client: Client, change: bytes, is_refused: bool, refusal: NotApplied | None
 ) -> None:
-    client.backend.refused = NotApplied(Reason.MEMORY_FULL)
+    client.backend.apply(Write(b"kept/first", CONTENT), Seal(b"kept/first", ANY_VERSION))
+    client.asks(b"delete kept/first\r\n")
+    client.backend.refused = refusal
     client.backend.takes_kept_deletes = False
     reply = client.asks(change + b"\r\n")
     assert Reason.KEPT_MEMORY_FULL.value.encode() in reply if is_refused else reply.startswith(b"OK")
     if is_refused:
         client.backend.takes_kept_deletes = True
         assert client.asks(change + b"\r\n").startswith(b"OK")
+
+
+def test_writes_and_repeated_deletes_pass_while_deletes_are_stopped(client: Client) -> None:
+    client.conversation.is_relayed = True  # Only a gateway can send idempotency keys.
+    client.asks(b"act-as - 0\r\n")
+    delete = b"keyed key a delete kept/sealed\r\n"
+    assert client.asks(delete).startswith(b"OK")
+    assert client.asks(writes(1).replace(b"new/0", b"kept/sealed")).startswith(b"OK")
+    client.backend.apply(Seal(b"kept/sealed", ANY_VERSION))
+    client.backend.takes_kept_deletes = False
+    assert client.asks(delete).startswith(b"RECEIPT")
+    assert client.asks(writes(1)).startswith(b"OK")
 
 
 def test_a_dump_of_sealed_settings_does_not_wait_for_slow_dumps(client: Client) -> None:
