@@ -175,9 +175,12 @@ class Changes:
     def scan(self, prefix: Name) -> Iterator[tuple[Name, File]]:
         """Yield the files with a prefix, in order of name. The author must be allowed to change all such files."""
         self._authorize(prefix, self.rights.write)
-        table = self._state.table
-        created = sorted(name for name in self._overlay if name.startswith(prefix) and name not in table.files)
-        return ((name, file) for name in merge(table.names_with(prefix), created) if (file := self._lookup(name)))
+        stored = self._state.table.items_with(prefix)
+        changed = {name: file for name, file in self._overlay.items() if name.startswith(prefix)}
+        if not changed:
+            return stored
+        unchanged = ((name, file) for name, file in stored if name not in changed)
+        return merge(unchanged, sorted((name, file) for name, file in changed.items() if file))
 
     def any_file(self, prefix: Name) -> File | None:
         """Return one of the files with a prefix, if any. The author must be allowed to read some name with it."""
@@ -422,7 +425,11 @@ class Changes:
 
     def delete(self, name: Name) -> None:
         """Delete a file, which must exist."""
-        old = self._existing(name)
+        self.delete_selected((name, self._existing(name)))
+
+    def delete_selected(self, selected: tuple[Name, File]) -> None:
+        """Delete a file that `select` has returned, and that hasn't changed since. This saves looking it up again."""
+        name, old = selected
         self._add(DELETE, name, old, None)
         self._deleted[name] = old
 

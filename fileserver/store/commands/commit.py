@@ -15,7 +15,7 @@ from fileserver.model.commands import CopyStep
 from fileserver.model.events import Amendment
 from fileserver.model.files import File, Name
 from fileserver.model.locks.lock_marks import is_lock
-from fileserver.store.commands.effects import APPEND, DELETE, Effect, unused_in
+from fileserver.store.commands.effects import APPEND, Effect, unused_in
 from fileserver.store.commands.kept_changes import KeptChanges
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
@@ -110,18 +110,26 @@ class Commit:
                 amended.append(effect.name)
             elif effect.source and effect.source.is_moved:
                 moved[effect.source.name, effect.source.file.version] = None
+        deletions: list[Effect] = []  # Consecutive ones are recorded together.
         for count, effect in enumerate(effects, 1):
-            if not count % state.meter.slice_files:
+            new = effect.new
+            pauses = not count % state.meter.slice_files
+            if deletions and (pauses or new is not None):
+                self._apply_deletions(deletions, moved)
+                deletions = []
+            if pauses:
                 yield
+            if new is None:
+                deletions.append(effect)
+                continue
             if effect.kind is not None:
-                self._add_to_history(effect, moved)
-            if effect.new is not None:
-                table.put(effect.name, effect.new)
-                if effect.kind is not None and type(effect.new.content) is tuple:
-                    table.set_layout(effect.name, effect.new_layout)
-            elif effect.old is not None:
-                table.remove(effect.name)
+                self._add_to_history(effect, new, moved)
+            table.put(effect.name, new)
+            if effect.kind is not None and type(new.content) is tuple:
+                table.set_layout(effect.name, effect.new_layout)
             state.version = effect.version
+        if deletions:
+            self._apply_deletions(deletions, moved)
         for name in amended:
             if file := table.get(name):  # The same transaction may have replaced or deleted it.
                 state.amendments.add(Amendment(state.version, file.version, file.deadline_us, name))
@@ -134,10 +142,24 @@ class Commit:
         if source_id is not None:
             state.copies.note_replaced([effect.name for effect in counted if effect.kind is not None], source_id)
 
-    def _add_to_history(self, effect: Effect, moved: _Moved) -> None:
+    def _apply_deletions(self, deletions: Sequence[Effect], moved: _Moved) -> None:
+        state = self._state
+        deleted = []
+        for effect in deletions:
+            name = effect.name
+            old = effect.old
+            lineage = 0
+            if old is not None:
+                state.table.remove(name)
+                if moved:  # A move comes before the deletion of its source, so this only looks the lineage up.
+                    lineage = self._lineage_of(name, old, moved)
+            deleted.append((name, old, lineage))
+        state.history.add_deletions(deleted, state.clock_us, self._client)
+        state.version = deletions[-1].version
+
+    def _add_to_history(self, effect: Effect, new: File, moved: _Moved) -> None:
         name = effect.name
         old = effect.old
-        new = effect.new
         source = effect.source
         history = self._state.history
         clock_us = self._state.clock_us
@@ -146,18 +168,16 @@ class Commit:
             old_lineage = self._lineage_of(name, old, moved)
         if source and source.is_moved:
             new_lineage = self._lineage_of(source.name, source.file, moved)
-        if new and effect.kind is APPEND:
+        if effect.kind is APPEND:
             history.add_append(name, old, new, clock_us, self._client)
-        elif old and new and effect.edited and effect.edited != (0, old.size):
+        elif old and effect.edited and effect.edited != (0, old.size):
             history.add_edit(name, old, new, _own_bytes(effect, *effect.edited), clock_us, self._client)
         else:
             if old is not None:
                 history.add_replaced(name, old, old_lineage)
                 if history.limit_bytes and not old.deadline_us:
                     history.replaced.note_permanent(history.next_version)
-            if new is None:
-                history.add_removal(DELETE, name, clock_us, self._client)
-            elif source:
+            if source:
                 history.add_link(name, new, clock_us, self._client, new_lineage)
             else:
                 history.add_write(name, new, clock_us, self._client)

@@ -229,15 +229,15 @@ def move_all(command: commands.RenameAll, moves: Moves, changes: Changes) -> Wor
     """Move the files, delete the names that none of them takes, and return the number of files."""
     if command.target != command.name:
         yield from changes.meter.for_each(moves, lambda target: changes.move(*moves[target], target))
-        vacated = (name for name, _ in moves.values() if name not in moves)
-        yield from changes.meter.for_each(vacated, changes.delete)
+        vacated = ((name, file) for name, file in moves.values() if name not in moves)
+        yield from changes.meter.for_each(vacated, changes.delete_selected)
     return len(moves)
 
 
 def delete_all(command: commands.DeleteAll, changes: Changes) -> Work[int]:
     """Delete all files with a prefix."""
     files = yield from changes.select(command.name)
-    yield from changes.meter.for_each((name for name, _ in files), changes.delete)
+    yield from changes.meter.for_each(files, changes.delete_selected)
     return len(files)
 
 

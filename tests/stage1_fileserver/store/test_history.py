@@ -85,7 +85,11 @@ class HistoryMachine(RuleBasedStateMachine):
     def remove(self, name: bytes, what: int) -> None:
         if self.files.pop(name, None) is not None:
             self._note(what, name, b"", 0, b"")
-            self.history.add_removal(what, name, 10 * len(self.made))
+            clock_us = 10 * len(self.made)
+            if what is EventKind.DELETE:
+                self.history.add_deletions([(name, None, 0)], clock_us, b"")
+            else:
+                self.history.add_expiries([(name, File(0, clock_us, 0, b""))])
 
     @rule()
     def trim(self) -> None:

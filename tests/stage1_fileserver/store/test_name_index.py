@@ -12,7 +12,6 @@ import pytest
 
 from fileserver.model.access.users import Author
 from fileserver.model.commands import DeleteVersion, Patch, Purge, SetRule, Write
-from fileserver.model.events import EventKind
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX
 from fileserver.model.keeping.kept import RuleState
 from fileserver.store.queries.listings import readable_versions
@@ -203,7 +202,7 @@ def test_the_index_holds_no_chunk_that_the_history_has_dropped(monkeypatch):
 
     def churn():
         for number in range(1500):
-            store.history.add_removal(EventKind.DELETE, b"%1000d" % number, 0)
+            store.history.add_deletions([(b"%1000d" % number, None, 0)], 0, b"")
             trimming.trim(store.history, 0)
             search.extend_index(store.history)
 

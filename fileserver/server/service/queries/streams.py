@@ -471,6 +471,8 @@ class Streams:
         A dump that skips them tries all content first, because a file that has begun can only be cut short by closing
         the connection. Any other dump fails when it gets to such a file.
         """
+        if tuple not in map(type, [file.content for _, file in files]):
+            return files
         ahead = ReadAhead(files, self._backend.load, caller.resume)
         prepared = []
         for name, file in files:

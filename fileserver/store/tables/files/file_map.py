@@ -14,12 +14,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge
-from itertools import chain
+from itertools import chain, tee
+from operator import attrgetter
 from typing import Final
 from zlib import crc32
 
 from fileserver.model.files import NO_FILE, File, Name, StoredFile, as_file, size_in
-from fileserver.model.names import end_of_prefix, path_of
+from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of
 from fileserver.store.content.blob_table import BlobTable, Pins
 from fileserver.store.tables.files.attributes import shared_attribute
 from fileserver.store.tables.files.packed.entries import PageEntry, blob_ids_in, decode_entry, encode_entry
@@ -30,11 +31,28 @@ from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import SHARDS
 
 _COMPACTED_AT_ONCE: Final = 32
+_PERCENT: Final = ord("%")
+_name_of: Final = attrgetter("name")
 
 
 def path_of_item(item: tuple[Name, File]) -> bytes:
     """Return the key by which listings are sorted."""
     return path_of(item[0])
+
+
+def _merged_by_path(unpacked: Iterator[tuple[Name, File]], entries: Iterator[PageEntry]) -> Iterator[tuple[Name, File]]:
+    """Yield both kinds of file in order of path. Most are packed, and `merge` would take as long as decoding them."""
+    entry = next(entries, None)
+    for item in chain(unpacked, [None]):
+        bound = AFTER_ALL_PATHS if item is None else path_of(item[0])
+        while entry is not None:
+            name = entry[0]
+            if (path_of(name) if _PERCENT in name else name) >= bound:
+                break
+            yield name, as_file(decode_entry(entry, None))
+            entry = next(entries, None)
+        if item is not None:
+            yield item
 
 
 class FileMap(Mapping[Name, StoredFile]):
@@ -100,7 +118,10 @@ class FileMap(Mapping[Name, StoredFile]):
 
     def _decode(self, entry: PageEntry) -> StoredFile:
         """Return the file of an entry, in a form that takes as little memory as one that was never packed."""
-        version, deadline_us, size, content, attributes, modified_us, origin = decode_entry(entry, self._blobs)
+        file = decode_entry(entry, self._blobs)
+        version, deadline_us, size, content, attributes, modified_us, origin = file
+        if not attributes:
+            return file
         shared = tuple(map(shared_attribute, attributes))
         return version, deadline_us, size, content, shared, modified_us, origin
 
@@ -123,6 +144,15 @@ class FileMap(Mapping[Name, StoredFile]):
             return unpacked
         return merge(unpacked, self.packed.names(start, end))
 
+    def items_between(self, start: Name, end: Name) -> Iterator[tuple[Name, File]]:
+        """Iterate over the names of `names_between` with their files, without searching for each or caching it."""
+        unpacked = self.unpacked.items_between(start, end)
+        if not self.packed.files:
+            return unpacked
+        entries, again = tee(self.packed.entries(start, end))
+        files = map(as_file, map(self._decode, entries))
+        return merge(unpacked, zip(map(_name_of, again), files, strict=True))
+
     def names_by_path(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Iterate over the names in a range of paths, in order of path."""
         unpacked = self.unpacked.by_path.between(start, end)
@@ -135,9 +165,7 @@ class FileMap(Mapping[Name, StoredFile]):
         unpacked = self.unpacked.items_by_path(start, end)
         if not self.packed.files:
             return unpacked
-        entries = self.packed.entries_by_path(start, end)
-        packed = ((entry.name, as_file(decode_entry(entry, None))) for entry in entries)
-        return merge(unpacked, packed, key=path_of_item)
+        return _merged_by_path(unpacked, self.packed.entries(start, end, path_of))
 
     def sizes_between(self, start: Name, end: Name) -> Iterator[int]:
         """Iterate over the sizes of the files in a range of names, in no particular order."""

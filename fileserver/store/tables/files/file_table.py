@@ -138,6 +138,10 @@ class FileTable:
         """Yield the names that start with ``prefix``, in order. The table must not change meanwhile."""
         return self.files.names_between(prefix, end_of_prefix(prefix))
 
+    def items_with(self, prefix: Name) -> Iterator[tuple[Name, File]]:
+        """Yield the names of `names_with` and their files."""
+        return self.files.items_between(prefix, end_of_prefix(prefix))
+
     def has_prefix(self, prefix: Name) -> bool:
         """Return whether any name starts with ``prefix``. A folder's marker saves the search."""
         return prefix in self.files or next(self.names_with(prefix), None) is not None
@@ -352,14 +356,14 @@ class FileTable:
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
-        version, deadline_us, *_ = self._take_out(name)
+        version, deadline_us, _, _, _, _, _ = self._take_out(name)
         if deadline_us:
             self.deadlines.remove((deadline_us, version, name))
             self.may_expire = bool(self.deadlines)
 
     def _take_out(self, name: Name) -> StoredFile:
         """Remove a file from everything but `deadlines`, and return it."""
-        if self.files.packed.files and name not in self.files.unpacked.by_name:
+        if self.files.packed.files and name not in self.files.shards[hash(name) % SHARDS]:
             file = self.files.pop_packed(name)
             for view in self.views:
                 view.name_unpacked(name)

@@ -37,9 +37,17 @@ class UnpackedFiles:
         names: Iterator[Name] = self.names.irange(start, end, inclusive=(True, False))
         return names
 
+    def items_between(self, start: Name, end: Name) -> Iterator[tuple[Name, File]]:
+        """Iterate over the names and files in a range of names."""
+        return self._with_files(self.names_between(start, end))
+
     def items_by_path(self, start: bytes, end: bytes) -> Iterator[tuple[Name, File]]:
-        """Iterate over the names and files in a range of paths, without a line of Python for each."""
-        names, keys = tee(self.by_path.between(start, end))
+        """Iterate over the names and files in a range of paths."""
+        return self._with_files(self.by_path.between(start, end))
+
+    def _with_files(self, wanted: Iterable[Name]) -> Iterator[tuple[Name, File]]:
+        """Look up files without a line of Python for each."""
+        names, keys = tee(wanted)
         return zip(names, map(as_file, self.by_name.get_all(keys, NO_FILE)), strict=True)
 
     def add(self, name: Name, file: StoredFile) -> None:

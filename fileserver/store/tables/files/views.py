@@ -94,23 +94,18 @@ class StoreView:
 
     def step(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
         """Pass up to ``limit`` names of an open view, and return their files; none if all are newer than the view."""
-        names = self._next_names(limit)
-        if not names:
+        files = self._next_files(limit)
+        if not files:
             self.close()
             return []
-        records = list(self._records.get_all(names, NO_FILE))
-        if self._saved:
-            records = [self._saved.get(name, record) for name, record in zip(names, records, strict=True)]
         if limit_bytes is not None:
-            running_bytes = list(accumulate(map(size_in, records)))
+            running_bytes = list(accumulate(map(size_in, map(itemgetter(1), files))))
             fitting = max(bisect_right(running_bytes, limit_bytes), 1)
-            del names[fitting:], records[fitting:]
-        self._cursor = names[-1]
+            del files[fitting:]
+        self._cursor, _ = files[-1]
         if self._saved:
-            self._forget(names)
-        files = list(zip(names, map(as_file, records), strict=True))
-        if NO_FILE in records:
-            files = [(name, record) for name, record in files if record.version]
+            self._forget(map(itemgetter(0), files))
+            files = [(name, file) for name, file in files if file.version]
         return files
 
     def save(self, name: bytes, record: StoredFile) -> None:
@@ -151,14 +146,16 @@ class StoreView:
             self.saved_bytes = 0
             self._removed_names.clear()
 
-    def _next_names(self, limit: int) -> list[bytes]:
-        """Return up to ``limit`` names after the cursor, including those of files created since."""
+    def _next_files(self, limit: int) -> list[tuple[bytes, File]]:
+        """Return up to ``limit`` files after the cursor. Those created since have the version 0."""
         start = self._start if self._cursor is None else self._cursor + b"\0"
-        ranges = (self._records.names_between(max(prefix, start), end_of_prefix(prefix)) for prefix in self._prefixes)
-        names = [*islice(chain.from_iterable(ranges), limit)]
-        if not self._removed_names:
-            return names
-        return sorted({*names, *islice(self._removed_names, limit)})[:limit]
+        ranges = (self._records.items_between(max(prefix, start), end_of_prefix(prefix)) for prefix in self._prefixes)
+        files = [*islice(chain.from_iterable(ranges), limit)]
+        if not self._saved:
+            return files
+        current = dict(files)
+        names = sorted([*(current | dict.fromkeys(islice(self._removed_names, limit)))])[:limit]
+        return [(name, as_file(self._saved[name]) if name in self._saved else current[name]) for name in names]
 
 
 class UnpackedView(StoreView):

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from copy import copy
+from itertools import repeat
 from operator import itemgetter
 from typing import Final, TypeAlias
 
@@ -47,6 +48,7 @@ _APPEND: Final = int(EventKind.APPEND)
 _Held: TypeAlias = tuple[int, Content | None, int, int, Attributes]
 """The version, content, size, date and attributes of a replaced file."""
 _NOTHING_HELD: Final[_Held] = LOST_VERSION, None, 0, 0, ()
+_NOTHING_REPLACED: Final[_Held] = 0, None, 0, 0, ()
 _deadline_in: Final = itemgetter(File._fields.index("deadline_us"))
 
 
@@ -236,22 +238,32 @@ class History(ChangeLog):
         ended = lineages.by_number[number]._replace(name=None, successor=lineages.current[name], own_bytes=own_bytes)
         lineages.replace(number, ended)
 
-    def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
-        """Add a deletion or an expiry."""
-        self._add_removals(kind, (name,), (clock_us,), client)
+    def add_deletions(self, deleted: Sequence[tuple[Name, File | None, int]], clock_us: int, client: bytes) -> None:
+        """Add deletions, each with the file that it removes, if any, and for a move the lineage from `detach`."""
+        for start in range(0, len(deleted), WRITES_MAX):
+            names = []
+            held = []
+            for change, (name, old, lineage) in enumerate(deleted[start : start + WRITES_MAX], self.next_version):
+                names.append(name)
+                if old is None or not self.limit_bytes:
+                    held.append(_NOTHING_REPLACED)
+                else:
+                    held.append(self._hold(name, old, change, lineage))
+                    if not old.deadline_us:
+                        self.replaced.note_permanent(change)
+            self._add_removals(EventKind.DELETE, names, held, repeat(clock_us, len(names)), client)
 
     def add_expiries(self, expired: Sequence[tuple[Name, StoredFile]]) -> None:
         """Add the expiries of different files, together with the versions that they remove."""
         for start in range(0, len(expired), WRITES_MAX):
             names, files = zip(*expired[start : start + WRITES_MAX], strict=True)
-            if self.limit_bytes:
-                changes = range(self.next_version, self.next_version + len(names))
-                held = map(self._hold, names, files, changes)
-                versions, contents, sizes, dates, attributes = zip(*held, strict=True)
-                self.replaced.add(versions, contents, sum(sizes), dates, attributes)
-            self._add_removals(EventKind.EXPIRE, names, map(_deadline_in, files), b"")
+            changes = range(self.next_version, self.next_version + len(names))
+            held = [*map(self._hold, names, files, changes)] if self.limit_bytes else []
+            self._add_removals(EventKind.EXPIRE, names, held, map(_deadline_in, files), b"")
 
-    def _add_removals(self, kind: EventKind, names: Sequence[Name], clocks: Iterable[int], client: bytes) -> None:
+    def _add_removals(
+        self, kind: EventKind, names: Sequence[Name], held: Sequence[_Held], clocks: Iterable[int], client: bytes
+    ) -> None:
         for name in filter(self.lineages.current.__contains__, names):
             self._end_lineage(name)
         end = self.next_version + len(names)
@@ -260,7 +272,8 @@ class History(ChangeLog):
             self.stored_slots += slots
             self.starts += range(self.next_version, end)
             self.slots_bytes += charged_bytes
-            self.replaced.fill(end)
+            versions, contents, sizes, dates, attributes = zip(*held, strict=True)
+            self.replaced.add(versions, contents, sum(sizes), dates, attributes)
         self.next_version = end
 
     def _add(self, change: OneChange) -> None:

@@ -86,18 +86,18 @@ def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
 
 def decode_entry(entry: PageEntry, blobs: BlobTable | None) -> StoredFile:
     """Return a file that equals the one that was packed. Without ``blobs``, content that has any is left out."""
-    record = entry.record
+    _, _, size, _, blob_ids, record = entry
     version, deadline_us, modified_us, origin_bytes, attributes_bytes = _HEAD.unpack_from(record)
     attributes_at = _HEAD.size + origin_bytes
     content_at = attributes_at + attributes_bytes
     origin = from_json(Origin, record[_HEAD.size : attributes_at]).packed if origin_bytes else ()
     attributes = _decode_attributes(record[attributes_at:content_at]) if attributes_bytes else ()
     content: Content = b""
-    if not entry.blob_ids:
+    if not blob_ids:
         content = record[content_at:]
     elif blobs is not None:
-        content = _decode_rope(record[content_at:], blob_ids_in(entry.blob_ids), blobs)
-    return version, deadline_us, entry.size, content, attributes, modified_us, origin
+        content = _decode_rope(record[content_at:], blob_ids_in(blob_ids), blobs)
+    return version, deadline_us, size, content, attributes, modified_us, origin
 
 
 def packed_bytes(all_attributes: Iterable[Attributes]) -> int:

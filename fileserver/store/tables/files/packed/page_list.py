@@ -13,8 +13,8 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, pairwise
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, compress, pairwise
 from math import ceil
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
@@ -52,10 +52,17 @@ class ListedPage(NamedTuple):
             return column[places.start : places.stop]
         return [column[place] for place in places if not self.removed >> place & 1]
 
+    def remaining_entries(self, page: OpenPage, places: range) -> Iterable[PageEntry]:
+        """Iterate over a part of the opened page without the removed entries."""
+        entries = page.entries_at(places)
+        if not self.removed:
+            return entries
+        return compress(entries, (not self.removed >> place & 1 for place in places))
+
     def entries(self) -> Sequence[PageEntry]:
         """Return the remaining entries."""
-        entries = OpenPage(self.data).entries()
-        return self.remaining(entries, range(len(entries)))
+        page = OpenPage(self.data)
+        return [*self.remaining_entries(page, range(len(page.names)))]
 
     def for_snapshot(self) -> bytes:
         """Return the page without any trace of the removed entries, which may have been purged."""
@@ -118,10 +125,10 @@ class PageList:
         ranges = self._ranges(start, end, order)
         return chain.from_iterable(listed.remaining(page.names, places) for listed, page, places in ranges)
 
-    def entries_by_path(self, start: bytes, end: bytes) -> Iterator[PageEntry]:
-        """Iterate over the entries in a range of paths."""
-        for listed, page, places in self._ranges(start, end, path_of):
-            yield from map(page.entry, listed.remaining(range(len(page.names)), places))
+    def entries(self, start: bytes, end: bytes, order: Order = None) -> Iterator[PageEntry]:
+        """Iterate over the entries of the files that `names` returns."""
+        ranges = self._ranges(start, end, order)
+        return chain.from_iterable(listed.remaining_entries(page, places) for listed, page, places in ranges)
 
     def sizes(self, start: Name, end: Name) -> Iterator[int]:
         """Iterate over the sizes of the files that `names` returns."""

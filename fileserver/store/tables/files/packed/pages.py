@@ -12,7 +12,7 @@ each name (2 bytes), which rules out most other names. An LZ4 block follows, wit
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from io import BytesIO
 from itertools import accumulate
@@ -112,11 +112,22 @@ class OpenPage:
 
     def entries(self) -> list[PageEntry]:
         """Return all entries."""
+        return [*self.entries_at(range(len(self.names)))]
+
+    def entries_at(self, places: range) -> Iterator[PageEntry]:
+        """Iterate over consecutive entries, without a line of Python for each."""
         count = len(self.names)
+        part = slice(places.start, places.stop)
         hashes = struct.unpack(f"{HASH_BYTES}s" * count, self._hashes)
-        parts = [*map(BytesIO(self._parts).read, self._lengths)]
-        rows = zip(self.names, hashes, self.sizes, self.are_indexed, parts[:count], parts[count:], strict=True)
-        return [*map(as_entry, rows)]
+        blob_ids = self._read_parts(places.start, places.stop)
+        records = self._read_parts(count + places.start, count + places.stop)
+        columns = self.names[part], hashes[part], self.sizes[part], self.are_indexed[part], blob_ids, records
+        return map(as_entry, zip(*columns, strict=True))
+
+    def _read_parts(self, start: int, stop: int) -> Iterator[bytes]:
+        stream = BytesIO(self._parts)
+        stream.seek(sum(self._lengths[:start]))
+        return map(stream.read, self._lengths[start:stop])
 
 
 open_page: Final = lru_cache(maxsize=_OPEN_PAGES)(OpenPage)
