@@ -607,8 +607,7 @@ class Client:
 
         Unlike `list`, this isn't the state at one instant. A file that exists all the time appears exactly once.
         """
-        scan = Scan(self._core, prefix)
-        return iter(lambda: run(scan.next_file()), None)
+        return iter(Scan(self._core, prefix).next_blocking, None)
 
     def dump(self, prefix: AnyName = b"") -> dumping.Dump:
         """Return a context manager that streams the files with a prefix and their content, as of one instant."""

@@ -7,16 +7,15 @@ without one. All other results stay plain, because some serializers reject subcl
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import lru_cache
-from itertools import starmap
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from itertools import repeat, starmap
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 import attrs
 
 from fileserver.model import files
-from fileserver.model.answers import FilePage
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, date_of
@@ -24,6 +23,7 @@ from fileserver.model.keeping.kept import FATE_FIELDS, NO_FATE, Fate, KeepRule, 
 from fileserver.model.names import path_of
 from fileserver.model.values import frozen, mutable
 
+T = TypeVar("T")
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
 _PERCENT: Final = ord("%")
 
@@ -311,19 +311,36 @@ class Summary:
     warnings: list[str] = attrs.Factory(list)
 
 
-class _UnfinishedFileInfo(FileInfo):
-    """A `FileInfo` whose fields can still be assigned, which is ten times as fast as what a frozen class has to do."""
+def _unfinished(result_type: type) -> Callable[[], Any]:
+    """Return a subclass whose fields can be assigned. Finish an instance by setting its ``__class__``.
 
-    __slots__ = ()
-    __init__ = object.__init__
-    __setattr__ = object.__setattr__
-    __delattr__ = object.__delattr__
+    Listings create a result for each file, and assigning a field is ten times as fast as what a frozen class has to do.
+    """
+    members = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
+    return type(f"Unfinished{result_type.__name__}", (result_type,), {"__slots__": (), **members})
+
+
+_UnfinishedListedFile: Final = _unfinished(ListedFile)
+_UnfinishedFileInfo: Final = _unfinished(FileInfo)
+_UnfinishedChange: Final = _unfinished(Change)
+
+
+def listed(name: bytes, file: files.File) -> ListedFile:
+    """Return the result for a file in a plain listing."""
+    version, deadline_us, size, _, _, _, _ = file
+    result = _UnfinishedListedFile()
+    result.name = returned_name(name) if _PERCENT in name else name
+    result.version = version
+    result.size_bytes = size
+    result.expires_in_seconds = deadline_us // MICROSECONDS
+    result.__class__ = ListedFile
+    return result  # type: ignore[no-any-return]
 
 
 def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
     """Return the result for a file or folder in a reply with details. Listings run this for each file."""
     version, deadline_us, size, _, attributes, modified_us, origin = file
-    info: Any = _UnfinishedFileInfo()
+    info = _UnfinishedFileInfo()
     info.name = returned_name(name) if _PERCENT in name else name
     info.version = version
     info.size_bytes = size
@@ -342,13 +359,37 @@ def _fields_of(fate: Fate) -> list[tuple[str, Any]]:
     return [(field.name, getattr(fate, field.name)) for field in FATE_FIELDS]
 
 
-def described_files(pages: Iterable[FilePage]) -> Iterator[FileInfo]:
-    """Yield the results for the files and folders of a listing with details."""
-    for page in pages:
-        if page.fates:
-            yield from (described(name, file, page.fates.get(name, NO_FATE)) for name, file in page.files)
-        else:
-            yield from starmap(described, page.files)
+def described_files(named: Iterable[tuple[bytes, files.File]], fates: Mapping[bytes, Fate]) -> Iterator[FileInfo]:
+    """Return the results for the files and folders of a listing with details."""
+    if not fates:
+        return starmap(described, named)
+    return (described(name, file, fates.get(name, NO_FATE)) for name, file in named)
+
+
+def drained(items: list[T]) -> Iterator[T]:
+    """Empty a list while iterating over it.
+
+    If each item is freed once it has become a result, the number of objects doesn't grow, and the garbage collector
+    stays idle. Otherwise it takes as long as creating the results.
+    """
+    items.reverse()
+    return map(list.pop, repeat(items, len(items)))
+
+
+def loaded(name: bytes, file: files.File) -> Change:
+    """Return the change that stands for a file after a ``reset``, unless that is the last one."""
+    version, deadline_us, size, content, _, _, _ = file
+    change = _UnfinishedChange()
+    change.version = version
+    change.what = "write"
+    change.name = returned_name(name) if _PERCENT in name else name
+    change.content = content if type(content) is bytes else bytes_of(content)
+    change.expires_in_seconds = deadline_us // MICROSECONDS
+    change.client = ""
+    change.ends_transaction = False
+    change.size_bytes = size
+    change.__class__ = Change
+    return change  # type: ignore[no-any-return]
 
 
 def watched(event: Event, *, ends_transaction: bool) -> Change:

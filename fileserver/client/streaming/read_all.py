@@ -64,9 +64,14 @@ async def _collect(dump: Download, prefix: str) -> list[NamedFile]:
                 raise BadRequestError(
                     f"read_all() returns at most {BYTES_MAX >> 20} MiB, but {prefix!r} has more: {_ADVICE}"
                 )
-            pieces = [bytes_of(file.content)]
-            while piece := await dump.read():
-                pieces.append(piece)
+            content = await _streamed(dump) if dump.streamed_bytes else bytes_of(file.content)
             seconds = file.deadline_us // MICROSECONDS
-            files.append(NamedFile(returned_name(name), file.version, file.size, seconds, b"".join(pieces)))
+            files.append(NamedFile(returned_name(name), file.version, file.size, seconds, content))
     return files
+
+
+async def _streamed(dump: Download) -> bytes:
+    pieces = []
+    while piece := await dump.read():
+        pieces.append(piece)
+    return b"".join(pieces)

@@ -12,13 +12,14 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable
-from itertools import islice
+from itertools import islice, starmap
+from operator import attrgetter
 from typing import Final
 
-from fileserver.client.results import Change, returned_name, watched
-from fileserver.model.content.contents import bytes_of
+from fileserver.client.results import Change, loaded, watched
 from fileserver.model.events import Amendment, Event
 from fileserver.model.files import MICROSECONDS, File, Name
+from fileserver.model.values import replace
 
 NEVER_CONFIRMED: Final = -math.inf
 """Earlier than every time, so that unconfirmed data is infinitely old."""
@@ -123,19 +124,9 @@ class Feed:
         """
         while self.changes and not self.changes[-1].ends_transaction:
             self.changes.pop()
-        ordered = sorted(files, key=lambda named: named[1].version)
-        changes = [Change(0, "reset", b"", ends_transaction=not ordered)]
-        for count, (name, file) in enumerate(ordered, 1):
-            change = Change(
-                file.version,
-                "write",
-                returned_name(name),
-                bytes_of(file.content),
-                expires_in_seconds=file.exptime(0),
-                ends_transaction=count == len(ordered),
-                size_bytes=file.size,
-            )
-            changes.append(change)
+        writes = sorted(starmap(loaded, files), key=attrgetter("version"))
+        changes = [Change(0, "reset", b"", ends_transaction=False), *writes]
+        changes[-1] = replace(changes[-1], ends_transaction=True)
         self.transactions += 1
         self.held = None
         self.position = version

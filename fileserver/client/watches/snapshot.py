@@ -103,22 +103,23 @@ class Snapshot(Mapping[str, bytes]):
     def updated(self, changes: Iterable[Change], version: int) -> Snapshot:
         """Return the snapshot that some changes lead to."""
         base = self
-        pieces: dict[str, list[bytes]] = {}  # Empty for a file that is gone.
+        contents: dict[str, bytes | None] = {}  # None for a file that is gone.
+        appended: dict[str, list[bytes]] = {}
         for change in changes:
             name = change.text_name
-            match change.what:
-                case "reset":
-                    base = NO_FILES
-                    pieces = {}
-                case "write":
-                    pieces[name] = [change.content]
-                case "append" if name in pieces:
-                    pieces[name].append(change.content)
-                case "append":
-                    pieces[name] = [base.get(name, b""), change.content]
-                case _:
-                    pieces[name] = []
-        contents = {name: b"".join(each) if each else None for name, each in pieces.items()}
+            what = change.what
+            if what == "reset":
+                base = NO_FILES
+                contents = {}
+                appended = {}
+            elif what == "append":
+                appended.setdefault(name, []).append(change.content)
+            else:
+                contents[name] = change.content if what == "write" else None
+                appended.pop(name, None)
+        for name, pieces in appended.items():
+            beginning = contents[name] if name in contents else base.get(name)
+            contents[name] = b"".join([beginning or b"", *pieces])
         if base is not self:
             files = {name: content for name, content in contents.items() if content is not None}
             if files != self._merged():

@@ -22,7 +22,7 @@ from fileserver.client.core.failures import AttemptError, LateReplyError, TrustW
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import ClientError, DeniedError, GoneError, NotAppliedError
-from fileserver.client.results import Change
+from fileserver.client.results import Change, drained
 from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.watches.feed import Feed
 from fileserver.client.watches.following import AsyncFollowing, Following
@@ -231,8 +231,11 @@ class Watcher:
             return
         silence_seconds = min(SILENCE_SECONDS + self._patience_seconds, session.timeout_seconds)
         reply = await connection.request(queries.Dump(self._prefix), silence_seconds, session.timeout_seconds)
-        head, *pages = expect(list, reply)
-        self.feed.reset(files_in(pages), expect(DumpHead, head).version, asked_at)
+        items = expect(list, reply)
+        version = expect(DumpHead, items[0]).version
+        files = files_in(items[1:])
+        items.clear()  # Otherwise the pages would keep the files alive.
+        self.feed.reset(drained(files), version, asked_at)
         self.is_loaded = True
         self.load_seconds = session.driver.lease_time() - asked_at
 
