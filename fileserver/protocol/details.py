@@ -7,7 +7,6 @@ from codecs import BOM_UTF8
 from collections.abc import Container, Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
-from itertools import repeat
 from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
@@ -25,7 +24,6 @@ from fileserver.model.files import (
     Name,
     PackedOrigin,
     as_file,
-    attributes_bytes,
 )
 from fileserver.model.keeping.kept import (
     FATE_FIELDS,
@@ -139,18 +137,19 @@ def parse_attributes(encoded: bytes) -> Attributes:
 
 def attributes_of(values: Any) -> Attributes:
     """Return a dictionary as attributes. Raises ValueError, which explains the problem."""
-    if not isinstance(values, dict) or not all(map(isinstance, (*values, *values.values()), repeat(str))):
-        raise ValueError("the attributes must be an object whose keys and values are strings")
+    try:
+        text = "".join((*dict.keys(values), *values.values()))
+    except TypeError:
+        raise ValueError("the attributes must be an object whose keys and values are strings") from None
     if not _REFUSED.isdisjoint(values):
         raise ValueError(f"the key of an attribute can't be empty or {' or '.join(sorted(SERVER_SET_ATTRIBUTES))}")
-    attributes = tuple(sorted(values.items()))
     try:
-        size_bytes = attributes_bytes(attributes)
+        size_bytes = len(text.encode())
     except UnicodeError:
         raise ValueError("the attributes aren't valid UTF-8") from None
     if size_bytes > ATTRIBUTES_BYTES_MAX:
         raise ValueError(f"the attributes have {size_bytes} bytes; {ATTRIBUTES_BYTES_MAX} are allowed")
-    return attributes
+    return tuple(sorted(values.items()))
 
 
 def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE) -> bytes:
