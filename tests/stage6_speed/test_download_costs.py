@@ -1,6 +1,11 @@
 """A large download passes through the gateway alone, and takes a thread only to open each blob."""
 
+import hashlib
+import json
 import os
+import zlib
+from base64 import b64encode
+from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -62,3 +67,20 @@ async def test_a_large_get_takes_little_from_the_server_and_from_threads(cluster
     connection.close()
     assert await read_by_server() - before[0] <= GETS * MIB // 8
     assert read_by_threads() - before[1] < len(content)
+
+
+async def test_a_copy_hashes_its_source_without_the_server(cluster):
+    content = noise(1, 16 * MIB)
+    config = json.loads(cluster.config_file.read_text())
+    config["servers"][0]["s3"] = f"127.0.0.1:{cluster.port(1) + 300}"
+    cluster.config_file.write_text(json.dumps(config))
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        assert (await client.ask(change("write", "b/x", content))).startswith(b"OK")
+    before = (await scrape(cluster, 1)).value("quintet_content_read_bytes_total")
+    with closing(HTTPConnection("127.0.0.1", cluster.port(1) + 300, timeout=30)) as connection:
+        connection.request("PUT", "/b/y", headers={"x-amz-copy-source": "/b/x", "x-amz-checksum-algorithm": "CRC32"})
+        result = connection.getresponse().read().decode()
+    assert hashlib.md5(content).hexdigest() in result
+    assert b64encode(zlib.crc32(content).to_bytes(4)).decode() in result
+    assert (await scrape(cluster, 1)).value("quintet_content_read_bytes_total") - before <= MIB // 8

@@ -73,7 +73,7 @@ class BodyVerifier:
             raise self._wrong_size()
         return content
 
-    def hash(self, *pieces: bytes) -> None:
+    def hash(self, *pieces: bytes | bytearray) -> None:
         """Hash the next pieces of content. This may run in a thread while later ones are decoded."""
         for each in filter(None, (self._md5, self._sha256, self._checksum)):
             for piece in pieces:

@@ -13,7 +13,7 @@ import anycrc
 class Hash(Protocol):
     """What `hashlib`'s objects and CRCs have in common."""
 
-    def update(self, data: bytes, /) -> None:
+    def update(self, data: bytes | bytearray, /) -> None:
         """Add data."""
 
     def digest(self) -> bytes:
@@ -21,12 +21,12 @@ class Hash(Protocol):
 
 
 class _Crc:
-    def __init__(self, extend: Callable[[bytes, int], int], size_bytes: int) -> None:
+    def __init__(self, extend: Callable[[bytes | bytearray, int], int], size_bytes: int) -> None:
         self._extend: Final = extend
         self._size_bytes: Final = size_bytes
         self._value = 0
 
-    def update(self, data: bytes, /) -> None:
+    def update(self, data: bytes | bytearray, /) -> None:
         self._value = self._extend(data, self._value)
 
     def digest(self) -> bytes:

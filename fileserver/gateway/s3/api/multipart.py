@@ -49,7 +49,7 @@ from fileserver.model.multipart import (
     MultipartUpload,
     UploadedPart,
 )
-from fileserver.model.queries import ListParts, ReadRange
+from fileserver.model.queries import ListParts
 from fileserver.protocol.fields import is_upload_id
 from fileserver.protocol.requests import Request
 
@@ -238,8 +238,8 @@ async def copy_part(call: S3Call) -> Response:
         source, file, _, _, source_headers = await copy_source(call)
         start, length = _copied_range(call.request.headers.get(_RANGE_HEADER), file.size)
         with suppress(NoSuchFileError, VersionError), _requiring_upload(call):  # The source has changed.
-            query = ReadRange(source.name, start, length, file.version)
-            md5, checksum = await digests_of(call, query, scheme.algorithm if scheme else None)
+            algorithm = scheme.algorithm if scheme else None
+            md5, checksum = await digests_of(call, source.name, file.version, start, length, algorithm)
             attributes = _part_attributes(md5, checksum)
             if source == call.target:
                 attributes = merged_attributes(attributes, (_own_range(file, start),))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -12,6 +12,7 @@ from typing import Final
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.locks.refusals import refuse_held_lock
 from fileserver.client.session import expect
+from fileserver.gateway.direct_reads import open_range
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, protection_formats, tags, xml
 from fileserver.gateway.s3.api import metadata, versions
@@ -34,7 +35,7 @@ from fileserver.model.files import (
     with_tags,
 )
 from fileserver.model.locks.lock_marks import is_lock
-from fileserver.model.queries import MayWrite, ReadRange
+from fileserver.model.queries import MayWrite
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
 TAGGING_DIRECTIVE: Final = "x-amz-tagging-directive"
@@ -108,8 +109,8 @@ async def copy_object(call: S3Call) -> Response:
         lacks_checksum = algorithm is not None and algorithm not in stored
         must_rehash_parts = has_parts and (algorithm is not None or file.size <= _HASHED_BYTES_MAX)
         if lacks_checksum or must_rehash_parts:
-            query = ReadRange(source.name, 0, file.size, file.version)
-            digests = await digests_of(call, query, algorithm or min(stored, default=None))
+            wanted = algorithm or min(stored, default=None)
+            digests = await digests_of(call, source.name, file.version, 0, file.size, wanted)
             values = metadata.without_digests(values) | metadata.digest_attributes(*digests)
         attributes = metadata.fitting(values)
         keeps_all = new_tags is None and attributes == file.attributes
@@ -175,18 +176,20 @@ async def _reverts_expiring_file(call: S3Call, old: File) -> bool:
     return after_overwrite(name, current.attributes, old.attributes) == old.attributes
 
 
-async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:
+async def digests_of(
+    call: S3Call, source: Name, version: int, start: int, length: int, algorithm: str | None
+) -> tuple[bytes, tuple[str, str] | None]:
     """Return the MD5 and the checksum of a range. Raises NoSuchFileError if that version can't be read any more."""
     await call.sender.upstream.call(MayWrite(call.target.name))  # Don't hash gigabytes for a copy that will be denied.
-    verifier = BodyVerifier({}, None, query.length)
+    verifier = BodyVerifier({}, None, length)
     if algorithm is not None:
         verifier.ensure_checksum(algorithm)
     try:
-        download = await call.sender.upstream.download(query)
+        pieces = await open_range(call.sender.upstream, source, version, start, length)
     except GoneError as error:
         raise NoSuchFileError from error
-    with download:
-        while piece := await download.read():
+    async with aclosing(pieces):
+        async for piece in pieces:
             await asyncio.to_thread(verifier.hash, piece)
     return verifier.finish()
 
