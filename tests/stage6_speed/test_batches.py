@@ -189,6 +189,15 @@ def test_cat_shares_round_trips(server, client, round_trips) -> None:
     assert printed == "".join([*names[:7], "large" * 50_000, *names[8:]])
 
 
+def test_a_partial_restore_looks_up_each_file_once(server, client, tmp_path) -> None:
+    fill(client, "saved", 200)
+    backup = str(tmp_path / "backup")
+    run_fs(server, "backup", backup)
+    reads = growth(server, READS, lambda: run_fs(server, "restore", backup, "--only", "saved/", "--into", "again/"))
+    assert reads <= 220
+    assert len(client.list("again/")) == 200
+
+
 def test_versioning_adds_no_request_to_the_store(server, client) -> None:
     def s3(method: str, path: str, body: bytes | None = None, **headers: str) -> tuple[HTTPMessage, bytes]:
         return fetch(server, "s3", method, path, body, **headers)

@@ -31,6 +31,7 @@ from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.databases import find_databases
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
+from fileserver.client.selection.nearby import list_nearby
 from fileserver.client.session import Reply, expect, run
 from fileserver.client.sync.report import Report
 from fileserver.model.answers import Details, Excerpt
@@ -233,7 +234,9 @@ class Writer:
     def _without_clashes(self, steps: Sequence[_Step], namesakes: Collection[Name]) -> list[_Step]:
         """Refuse new files that would make one name both a file and a folder, unless it was both in the backup."""
         new = [step.entry.name for step in steps if not step.present]
-        obstacles = {it for it in run(find_obstacles(self._client.session, new)) if it.rstrip(b"/") not in namesakes}
+        session = self._client.session
+        found = run(find_obstacles(session, new, run(list_nearby(session, new))))
+        obstacles = {it for it in found if it.rstrip(b"/") not in namesakes}
         if not obstacles:
             return list(steps)
         blocked = {name: obstacle for name in new if (obstacle := obstacle_for(name, obstacles))}
