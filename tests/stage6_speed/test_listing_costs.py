@@ -9,21 +9,28 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import Final
+from unittest.mock import patch
 
 import pytest
 
 from fileserver.client import Client
 from fileserver.client.core.connection import Connection
-from fileserver.model.commands import Proposal, SetRule, Write
+from fileserver.model.commands import CheckUnchanged, Proposal, SetRule, Write
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import parse_versions
 from fileserver.protocol.encoder import encode_request
+from fileserver.store.tables.files.packed.page_list import PageList
+from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.stage6_speed.counting import lines_run
 from tests.support import fake_backend
 from tests.support.cli.folders import fill
 from tests.support.programs import children, invoke
 from tests.support.standalone import standalone_server
+from tests.support.store import commands as do
+from tests.support.store.commands import run
+from tests.support.store.packing import filled, remaining
 from tests.support.without_raft import server_without_raft
 
 MIB = 1 << 20
@@ -50,21 +57,56 @@ def requests(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     return sent
 
 
-@pytest.mark.parametrize(("options", "lines_max"), [("-R", 25), ("-lR", 39), ("-R --json", 52), ("dir", 41)])
-def test_a_client_runs_few_lines_for_each_listed_file(server: str, options: str, lines_max: int) -> None:
+PYTHON_LISTINGS = {
+    "dir": lambda client, folder: client.dir(folder, recursive=True),
+    "scan": lambda client, folder: list(client.scan(folder)),
+    "read_all": lambda client, folder: client.read_all(folder),
+    "mirror": lambda client, folder: client.mirror(folder).close(),
+}
+LINES_PER_FILE = {
+    "ls -R": 17,
+    "ls -lR": 31,
+    "ls -R --json": 52,
+    "du": 15,
+    "dir": 41,
+    "scan": 21,
+    "read_all": 44,
+    "mirror": 49,
+}
+
+
+@pytest.mark.parametrize(("listing", "lines_max"), LINES_PER_FILE.items())
+def test_a_client_runs_few_lines_for_each_listed_file(server: str, listing: str, lines_max: int) -> None:
     with Client([server]) as client:
         fill(client, "few/", 500)
         fill(client, "many/", 1500)
 
         def list_files(folder: str) -> None:
-            if options == "dir":
-                client.dir(folder, recursive=True)
+            if listing in PYTHON_LISTINGS:
+                PYTHON_LISTINGS[listing](client, folder)
             else:
-                assert invoke("fs", "--servers", server, "ls", *options.split(), folder).returncode == 0
+                assert invoke("fs", "--servers", server, *listing.split(), folder).returncode == 0
 
         list_files("few/")  # This loads the modules.
         per_file = (lines_run(lambda: list_files("many/")) - lines_run(lambda: list_files("few/"))) / 1000
     assert 10 < per_file < lines_max
+
+
+PACKED: Final = PackingLimits(unpacked_min=0, unpacked_max=1000)
+
+
+def test_reading_packed_files_in_order_searches_for_none() -> None:
+    store = filled(1000, PACKED)
+    assert store.table.files.packed.files > 900
+    with patch.object(PageList, "get", side_effect=AssertionError):
+        assert len(remaining(store.view())) == 1000
+        assert run(store, do.propose(CheckUnchanged(b"0", store.version, 1000))) == [0]
+
+
+def test_deleting_a_folder_runs_few_lines_for_each_packed_file() -> None:
+    store = filled(1000, PACKED, history_bytes=MIB)
+    assert lines_run(lambda: run(store, do.delete_all(b"0"))) / 1000 < 180
+    assert not store.files
 
 
 def test_a_page_of_versions_costs_the_same_in_a_larger_bucket() -> None:

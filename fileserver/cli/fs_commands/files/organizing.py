@@ -20,7 +20,7 @@ from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.listing import print_line, whole_listing
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_folder, shown, with_slash
@@ -257,7 +257,7 @@ def _plain_names(client: Client, names: Sequence[bytes], nearby: Nearby) -> dict
 
 def _folder(client: Client, name: bytes) -> _Selection | None:
     prefix = with_slash(name)
-    files = [] if is_too_long(prefix) else files_in(run(client.session.call(ListFiles(prefix))))
+    files = [] if is_too_long(prefix) else files_in(whole_listing(client, ListFiles(prefix)))
     if not files:
         return None
     return _Selection(prefix, [name for name, _ in files], newest=max([file.version for _, file in files]))

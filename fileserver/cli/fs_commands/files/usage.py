@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, groupby
 from typing import Final, TypeAlias
 
 import attrs
@@ -45,6 +45,12 @@ class _Usage:
     files: int = 0
     kept_bytes: int = 0
     kept_versions: int = 0
+
+    def add(self, other: _Usage) -> None:
+        self.size_bytes += other.size_bytes
+        self.files += other.files
+        self.kept_bytes += other.kept_bytes
+        self.kept_versions += other.kept_versions
 
 
 @click.command(cls=FileCommand)
@@ -149,14 +155,21 @@ def _items_of(versions: Iterable[Version]) -> Iterator[_Item]:
 def _add_up(top: Name, items: Iterable[_Item], max_depth: int | None) -> list[tuple[Name, _Usage]]:
     """Return the usage of a file, or of a folder and those below it. A folder comes after those that it contains."""
     usages = defaultdict(_Usage, {top: _Usage()})
-    for name, size_bytes, is_kept in items:
-        is_file = not name.endswith(b"/")
-        for relative in b"", *folders_above(name[len(top) :])[:max_depth]:
-            usage = usages[top + relative]
+    for parent, own in _by_parent(items):
+        for relative in b"", *folders_above(parent[len(top) :])[:max_depth]:
+            usages[top + relative].add(own)
+    return sorted(usages.items(), key=lambda entry: path_of(entry[0]) + AFTER_ALL_PATHS)
+
+
+def _by_parent(items: Iterable[_Item]) -> Iterator[tuple[Name, _Usage]]:
+    """Add up consecutive items that are directly in one folder, so that they visit the folders above together."""
+    for parent, siblings in groupby(items, lambda item: item[0][: item[0].rfind(b"/") + 1]):
+        usage = _Usage()
+        for name, size_bytes, is_kept in siblings:
             usage.size_bytes += size_bytes
             if is_kept:
                 usage.kept_bytes += size_bytes
                 usage.kept_versions += 1
-            elif is_file:
+            elif name != parent:
                 usage.files += 1
-    return sorted(usages.items(), key=lambda entry: path_of(entry[0]) + AFTER_ALL_PATHS)
+        yield parent, usage
