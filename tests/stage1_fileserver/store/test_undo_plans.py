@@ -145,9 +145,9 @@ def lenient(store, since, **options):
     return verdicts(store, since, is_strict=False, undoer=b"anna", **options)[b"s/a"]
 
 
-@pytest.mark.parametrize(("user", "verdict"), [(b"anna", READY), (b"eve", READY), (b"ben", CHANGED)])
+@pytest.mark.parametrize(("user", "verdict"), [(b"anna", READY), (b"eve", CHANGED), (b"ben", CHANGED)])
 @pytest.mark.parametrize("detour", [write(b"s/a", b"other"), delete(b"s/a")], ids=["write", "delete"])
-def test_only_the_undoer_or_the_author_can_take_a_later_change_back(store, user, verdict, detour):
+def test_only_the_undoer_can_take_a_later_change_back(store, user, verdict, detour):
     run(store, write(b"s/a", b"good"), as_user(b"eve", write(b"s/a", b"bad")))
     run(store, detour, as_user(user, write(b"s/a", b"bad")))
     assert (lenient(store, 2, until=2), verdicts(store, 2, until=2)) == (verdict, {b"s/a": CHANGED})

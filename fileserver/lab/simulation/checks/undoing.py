@@ -179,7 +179,7 @@ class _Judge:
         for is_selected, group in groupby(changes, lambda each: self._selection.selects(each, self._now)):
             run = [*group]
             last = run[-1]
-            is_own = last.author in (self._client, previous.author) and last.transaction != run[0].transaction
+            is_own = last.author == self._client and last.transaction != run[0].transaction
             is_harmless = _is_back_at(last.after, first.before) or (is_own and _is_back_at(last.after, previous.after))
             if not is_selected and not is_harmless:
                 yield from (each.version for each in run if each is not first)

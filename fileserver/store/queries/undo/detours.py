@@ -4,7 +4,7 @@ The store doesn't record that a change was an undo, so this compares states. A `
 
 * It ends in the state to which the undo returns. The mistake was taken back before, and has been repeated since.
 * It ends in the state in which it began, so it has been taken back itself. That only counts if the last step was made
-  by the user who now undoes, or by the author of the mistake. Anybody else may have chosen that state on purpose.
+  by the user who now undoes. Anybody else may have chosen that state on purpose, even the author of the mistake.
 """
 
 from __future__ import annotations
@@ -92,8 +92,7 @@ def condition_for(state: State, name: Name, detour: Detour, first: FileStep, und
     """Return None if a detour has to stay, `HARMLESS`, or an entry for `Reversal.assumed_copies`."""
     last = detour.last
     origins = [first] if detour.following is not None else []  # Otherwise the file simply needs nothing.
-    is_own = last.author in (undoer, detour.selected.author)
-    if is_own and last.began.version != detour.first.began.version:
+    if last.author == undoer and last.began.version != detour.first.began.version:
         origins.append(detour.departure)
     if not last.after:
         return HARMLESS if any(not each.before for each in origins) else None

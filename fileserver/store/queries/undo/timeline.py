@@ -17,10 +17,8 @@ DETOURS_MAX: Final = 16
 class Detour(NamedTuple):
     """Consecutive changes that have to stay, after one to take back. Expiries don't count."""
 
-    selected: FileStep
-    """The change to take back."""
     departure: FileStep
-    """The step after that, which may be an expiry."""
+    """The step after the change to take back, which may be an expiry."""
     first: FileStep
     last: FileStep
     following: FileStep | None
@@ -70,18 +68,18 @@ class Timeline:
         if not step.after:
             self._oldest_removal = step
         if period.selects(step):
-            self._close_detour(step, later)
+            self._close_detour(later)
             self._take_back(step)
         elif not step.is_expiry:
             self._open_detour = self._open_detour or (step, later)
             self._oldest_to_stay = step
             self._builds_on_others |= precedes_selected and bool(step.after)
 
-    def _close_detour(self, selected: FileStep, departure: FileStep | None) -> None:
+    def _close_detour(self, departure: FileStep | None) -> None:
         if self._open_detour is not None and len(self.detours) <= DETOURS_MAX:
             assert departure is not None, "the detour has come after the selected change"
             assert self._oldest_to_stay is not None, "the detour has a change"
-            self.detours += (Detour(selected, departure, self._oldest_to_stay, *self._open_detour),)
+            self.detours += (Detour(departure, self._oldest_to_stay, *self._open_detour),)
         self._open_detour = None
 
     def _take_back(self, step: FileStep) -> None:
