@@ -38,6 +38,8 @@ class Selection:
     def _first_version(self) -> Generator[None, None, int]:
         history = self._state.history
         version = self._query.since
+        if version <= 1:  # The default for a list, which pollers ask for often. Don't search all rows for it.
+            return version
         if history.limit_bytes and history.transactions.end_of(version) >= history.first_version:
             return history.transactions.start_of(version)
         first = version
