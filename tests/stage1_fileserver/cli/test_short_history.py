@@ -69,6 +69,15 @@ def test_every_log_says_when_it_lacks_its_beginning(cluster, client, caplog):
     assert oldest == client.log()[0].version
     assert f"changes before version {oldest} have left the history" in caplog.text
     assert f"changes before version {oldest} have left the history" in fs_errors(cluster, "log", "--name", "sessions/")
+    for words, status in {
+        "--name sessions/": 0,
+        "--name sessions/ --since 0": 0,
+        "--name sessions/ --since 2": 1,
+        "--since 1 --follow": 1,
+        "sessions/ --since 2": 0,
+    }.items():
+        result = invoke("fs", "--servers", str(cluster.address()), "log", *words.split())
+        assert (result.returncode, b"complete only from version" in result.stderr) == (status, True), words
 
 
 def test_every_revert_says_that_a_version_belongs_to_another_file(cluster, client):

@@ -26,6 +26,7 @@ from fileserver.client.arguments import encode_prefix
 from fileserver.client.history.changes import Mistake, describe_beginning, encode_author, listing_for, read_part
 from fileserver.client.history.log import describe_timestamp
 from fileserver.client.session import run
+from fileserver.host.process.exit_status import Exit
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import BEGINNING, Instant
 from fileserver.model.keeping.undo import ListedChange
@@ -78,8 +79,10 @@ def log(
     """List changes, oldest first.
 
     PATH is a file, or a folder that ends in /. The list has the changes that undo selects with the same arguments,
-    from the history and from kept versions. If it lacks some, a warning says from when on it is complete. Without
-    PATH, it also has the changes of locks, and --since VERSION can begin in the middle of a transaction.
+    from the history and from kept versions. If it lacks some, a warning says from when on it is complete.
+
+    Without PATH, it also has the changes of locks, and --since VERSION suits scripts that poll: it can begin in the
+    middle of a transaction, and the exit status is 1 if changes may be missing.
 
     Each line shows the version, the operation (write, append, delete or expire), the file name, the bytes written, the
     age in seconds, and the client (-: unknown). A rename is a write and a delete. On a terminal, the columns have
@@ -95,12 +98,14 @@ def log(
     if follow:
         cluster.follow_rotations(waits=True)
     with cluster.connected() as client:
-        query = _query_for(client, path, prefix, Mistake(b"", since or 1, until, encode_author(by)))
+        query = _query_for(client, path, prefix, Mistake(b"", since or 0, until, encode_author(by)))
         news = client.watch(query.name, with_content=False) if follow else None
         known_since = printer.show_all(client, query)
         if path and not printer.last_version and not follow:
             _refuse_mistyped(client, path, query)
         if known_since != BEGINNING:
+            if query.first:  # A script that continues from a version must not miss changes silently.
+                fail(describe_beginning(known_since), Exit.NO_SUCH_FILE)
             warn(f"warning: {describe_beginning(known_since)}")
         if news is not None:
             _follow(client, query, news, printer)
@@ -113,7 +118,7 @@ def _query_for(client: Client, path: str | None, prefix: str | None, period: Mis
     query = run(listing_for(client.session, period))
     if path is not None:
         return replace(query, name=find_past_name(client, path) if path else b"")
-    first = 0 if query.since_is_date else query.since
+    first = period.since if isinstance(period.since, int) else 0
     return replace(query, name=find_name(client, prefix) if prefix else b"", first=first, is_unfiltered=True)
 
 
