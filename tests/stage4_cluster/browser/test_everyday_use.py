@@ -105,6 +105,17 @@ def test_mistyped_names_are_refused(page, client):
     assert not client.exists("forever/")
 
 
+def test_an_uploaded_folder_becomes_no_bucket_that_s3_refuses(page, client, tmp_path):
+    (tmp_path / "My Photos").mkdir()
+    (tmp_path / "My Photos" / "a").write_text("1")
+    page.goto("/#/files/")
+    with page.expect_file_chooser() as chooser:
+        choose(page, "Upload folder")
+    chooser.value.set_files(tmp_path / "My Photos")
+    expect(page.locator("#notices")).to_contain_text("My Photos/ would be a new bucket")
+    assert not client.exists("My Photos/")
+
+
 def test_a_bucket_with_an_unusual_name_stays_usable(page, client):
     client.write("From_Script/a", "1")
     page.goto("/#/file/From_Script/a")

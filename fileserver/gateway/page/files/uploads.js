@@ -1,5 +1,6 @@
 /** Uploads files that are chosen or dropped, with progress, and goes on with another server if one dies. */
 
+import { refuseInvalidBuckets } from "../buckets/requests.js";
 import { attempt } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
@@ -68,6 +69,7 @@ export class Uploads {
 
   /** Upload files into a folder: `{file, path}`. Ask first if that would replace others. */
   async #add(chosen, folder) {
+    if (folder === "") await refuseInvalidBuckets(this.#page.files, chosen.map(({ path }) => path));
     const present = await this.#filesInTheWay(chosen, folder);
     const isLock = (path) => present.get(path)?.isLock;
     complain("Not replaced, because they are held locks", chosen.map(({ path }) => path).filter(isLock));
