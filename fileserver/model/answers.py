@@ -278,6 +278,8 @@ class EventPage:
     commits: Sequence[int] = ()
     """For a watch ``with_commits``: the last versions of the transactions that are complete with this page."""
     amendments: Sequence[Amendment] = ()
+    dates_us: Sequence[int] = ()
+    """For a watch ``with_dates``: the date of each event."""
 
 
 @value

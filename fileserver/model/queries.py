@@ -413,6 +413,8 @@ class Watch:
     """Whether to mark where transactions end. Such a watch also answers `GetProgress` only once it has caught up."""
     with_amendments: bool = False
     """Whether to send amendments too, ahead of any later event or progress. The whole prefix has to be readable."""
+    with_dates: bool = False
+    """Whether to send the date of each event."""
 
 
 @value

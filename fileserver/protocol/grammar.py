@@ -318,6 +318,8 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         version=VERSION),
     Syntax("watch [<after> [<prefix>]]", queries.Watch, "show changes as they are made",
         after=VERSION_OR_NOW, prefix=WORD, fixed={"with_content": True, "with_commits": False}),
+    Syntax("follow-dated [<after> [<prefix>]]", queries.Watch,
+        after=VERSION_OR_NOW, prefix=WORD, fixed={"with_content": False, "with_commits": False, "with_dates": True}),
     Syntax("follow [<after> [<prefix>]]", queries.Watch, "watch without the contents",
         after=VERSION_OR_NOW, prefix=WORD, fixed={"with_content": False, "with_commits": False}),
     Syntax("subscribe [<after> [<prefix>]]", queries.Watch, "watch whole transactions",

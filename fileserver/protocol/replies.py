@@ -249,7 +249,7 @@ def encode_events(page: answers.EventPage, *, with_content: bool) -> Sequence[Pi
         exptime = remaining_seconds(deadline_us, page.clock_us)
         pieces.append(b"AMENDED %d %d %d %b\r\n" % (after, version, exptime, name))
     commits = [*reversed(page.commits)]
-    for event in page.events:
+    for index, event in enumerate(page.events):
         if commits and commits[-1] < event.version:
             pieces.append(_COMMIT % commits.pop())
         if with_content:
@@ -258,7 +258,11 @@ def encode_events(page: answers.EventPage, *, with_content: bool) -> Sequence[Pi
             pieces += _with_content(b"EVENT %d %b %d %d %b %b\r\n" % fields, content)
         else:
             exptime = remaining_seconds(event.deadline_us, page.clock_us)
-            pieces.append(b"CHANGE %b %d\r\n" % (_log_line(event, page.clock_us)[:-1], exptime))
+            change = b"%b %d" % (_log_line(event, page.clock_us)[:-1], exptime)
+            if page.dates_us:
+                pieces.append(b"DATED @%d %b\r\n" % (page.dates_us[index], change))
+            else:
+                pieces.append(b"CHANGE %b\r\n" % change)
     pieces += [_COMMIT % version for version in reversed(commits)]
     return pieces
 

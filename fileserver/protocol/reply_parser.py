@@ -11,7 +11,7 @@ an error                              an `Error`; `AbortedAt` if it names the fi
 ``VERSIONS``, ``RULES``, ``UNDO``     a `VersionPage`, `RulePage` or `UndoPage` in the same way
 ``CHANGES``                           a `ChangePage` in the same way
 ``DUMP``                              `DumpHead`; `Fingerprints`, `FilePage` and `LostFile` items; `End` or an error
-``EVENT``, ``CHANGE``                 an `EventPage` with one event
+``EVENT``, ``CHANGE``, ``DATED``      an `EventPage` with one event
 ``COMMIT``, ``AMENDED``               an `EventPage` with one commit or amendment, and no event
 any other                             its answer
 ====================================  ==================================================================================
@@ -465,6 +465,10 @@ def _watched_event(
     return EventPage([event], 0)
 
 
+def _dated_event(date_us: bytes, *fields: bytes) -> EventPage:
+    return EventPage([_logged_event(*fields)], 0, dates_us=[int(date_us)])
+
+
 def _amended(after: bytes, version: bytes, exptime: bytes, name: bytes) -> EventPage:
     return EventPage([], 0, (), [Amendment(int(after), int(version), int(exptime) * MICROSECONDS, name)])
 
@@ -581,6 +585,7 @@ _FORMS: Final = {
     b"CHANGE": _Form(
         b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *match: EventPage([_logged_event(*match)], 0)
     ),
+    b"DATED": _Form(b"DATED @<n> <n> <kind> <word> <n> <n> <word> <n>", _dated_event),
     b"COMMIT": _Form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
     b"AMENDED": _Form(b"AMENDED <n> <n> <n> <word>", _amended),
     b"STATUS": _Form(b"STATUS <size>", _status),

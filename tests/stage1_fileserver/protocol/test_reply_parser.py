@@ -406,6 +406,13 @@ def test_an_amendment_survives_the_round_trip() -> None:
     assert parser.next_item() == page
 
 
+def test_a_dated_event_survives_the_round_trip() -> None:
+    event = Event(3, EventKind.WRITE, b"a", 2, 0, 0, b"anna", None)
+    page, parser = EventPage([event], 0, dates_us=[1_700_000_000_000_001]), ReplyParser()
+    parser.feed(b"".join(encode_events(page, with_content=False)))
+    assert parser.next_item() == page
+
+
 def test_an_excerpt_can_carry_memcached_flags() -> None:
     parser = ReplyParser()
     parser.feed(b"CONTENTS 1 1 0 5 =7 @2 {}\r\nx\r\n")

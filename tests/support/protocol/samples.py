@@ -44,6 +44,7 @@ REQUESTS = {
     b"entry": b"entry 5",
     b"watch": b"watch 0 other",
     b"follow": b"follow 0 other",
+    b"follow-dated": b"follow-dated 0 other",
     b"subscribe": b"subscribe 0 other",
     b"track": b"track 0 other",
     b"replicate": b"replicate 0 conf",

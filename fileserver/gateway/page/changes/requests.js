@@ -6,7 +6,8 @@
  * @property {"write"|"append"|"delete"|"expire"} what
  * @property {string} path
  * @property {string|null} client
- * @property {string} [date] by the cluster's clock. A watch doesn't send it, so `atMs` is then an estimate.
+ * @property {string|null} date by the cluster's clock. If it is unknown, `atMs` is an estimate.
+ * @property {boolean} [isLive] whether it came from a watch, which doesn't mark renames
  * @property {number} atMs
  * @property {{from: string|null, to: string|null}|null} rename for both of its halves. An unknown path is null.
  */

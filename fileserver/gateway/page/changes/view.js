@@ -35,7 +35,7 @@ export class ChangesView {
   #filter = new ChangeFilter(this.#undo, { oninput: () => this.#filterChanged(), onsubmit: () => this.#undoAll() });
   /** The changes that pass the filter; null without one. */
   #filtered = null;
-  /** The latest changes from the log. The live feed merges those of one file, and has neither dates nor renames. */
+  /** The latest changes from the log. The live feed merges those of one file, and doesn't mark renames. */
   #latest = [];
   #loading = new AbortController();
   /** The last load, and whether it has yet to begin. */
@@ -49,7 +49,7 @@ export class ChangesView {
   #list = new LongList({
     label: "Changes, newest first",
     makeRow: (change) => makeRow(this.#page, change, this.#deletedBuckets),
-    keyOf: ({ version, date }) => `${version} ${date}`,
+    keyOf: ({ version, isLive }) => `${version} ${isLive}`,
   });
 
   constructor(page) {
@@ -111,7 +111,7 @@ export class ChangesView {
   async #loadLatest(signal) {
     const { changes: feed, skipped } = this.#page.history;
     if (feed.length === 0) return;
-    const known = this.#latest[0] ?? feed.find(({ date }) => date);
+    const known = this.#latest[0] ?? feed.find(({ isLive }) => !isLive);
     const reach = skipped > 0 ? LATEST_MAX : SEARCHED_VERSIONS;
     const from = Math.max(known ? known.version + 1 : feed.at(-1).version, feed[0].version - reach);
     if (from > feed[0].version) return;

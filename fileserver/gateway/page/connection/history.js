@@ -162,7 +162,7 @@ export class History extends EventTarget {
 
   #receive(change) {
     this.#version = change.version;
-    this.#waiting.push(withTimes(change));
+    this.#waiting.push({ ...withTimes(change), isLive: true });
     this.#takeInSoon();
   }
 

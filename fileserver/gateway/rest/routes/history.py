@@ -26,6 +26,7 @@ from fileserver.model.answers import EventContent, EventPage, Watching, WatchPro
 from fileserver.model.files import MICROSECONDS, File, remaining_seconds
 from fileserver.model.names import path_of
 from fileserver.model.queries import GetProgress, ReadEntry, Watch
+from fileserver.protocol.details import format_date
 
 KEEP_ALIVE_SECONDS: Final = 15.0
 """How often to send something, so that proxies keep the connection, and clients notice if the server has gone."""
@@ -68,10 +69,14 @@ async def watch(request: Request, upstream: Upstream) -> Response:
         # Waiting for that version would silently skip all changes up to it.
         why = f"the cluster hasn't reached version {last_id}, so it may have been replaced; list the files again"
         raise Problem(HTTPStatus.GONE, why)
-    download = await upstream.download(Watch(after, prefix.stem, with_content=False))
+    download = await _watch_after(upstream, after, prefix)
     # Proxies would hold events back while they compress or buffer the stream.
     headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no", "Content-Type": CONTENT_TYPE}
     return Response(HTTPStatus.OK, headers, _events(upstream, download, prefix, pause_seconds, latest))
+
+
+async def _watch_after(upstream: Upstream, version: int | None, prefix: Prefix) -> Download:
+    return await upstream.download(Watch(version, prefix.stem, with_content=False, with_dates=True))
 
 
 async def _events(
@@ -120,7 +125,7 @@ async def _events(
                     if skipped > 0:
                         after += skipped
                         yield _skipped(after, skipped)
-                watch = await upstream.download(Watch(after, prefix.stem, with_content=False))
+                watch = await _watch_after(upstream, after, prefix)
 
 
 async def _collect(watch: Download) -> list[Item]:
@@ -166,10 +171,11 @@ def _changes(received: object) -> list[Item]:
             "path": path_of(each.name).decode(),
             "size": each.size,
             "age": (now_us - each.clock_us) // MICROSECONDS,
+            "date": format_date(date_us),
             "client": each.client.decode() or None,
             "expires_in": remaining_seconds(each.deadline_us, now_us) or None,
         }
-        for each in received.events
+        for each, date_us in zip(received.events, received.dates_us, strict=True)
     ]
 
 

@@ -157,7 +157,7 @@ _CHANGE: Final = _object(
         "age": {**_WHOLE, "description": "seconds since the change"},
         "client": _CLIENT,
     },
-    date={**_MODIFIED, "description": "by the cluster's clock; `since` and `until` take it. A watch leaves it out"},
+    date={**_MODIFIED, "description": "by the cluster's clock; `since` and `until` take it"},
     renamed_from={"type": ["string", "null"], "description": "for a rename's write: the old path, if it is known"},
     renamed_to={"type": ["string", "null"], "description": "for a rename's deletion: the new path, if it is known"},
 )
@@ -740,7 +740,12 @@ _OPERATIONS: Final[Json] = {
     ),
     "GET /watch watchChanges": _operation(
         "Receive changes as they are made",
-        {"200": _ok("Events; the data is a Change, with expires_in.", {"text/event-stream": {"schema": _TEXT}})},
+        {
+            "200": _ok(
+                "Events; the data is a Change, with expires_in and without renames.",
+                {"text/event-stream": {"schema": _TEXT}},
+            )
+        },
         "410",
         parameters=("prefix", "after_version", "pause", "latest", "Last-Event-ID"),
     ),

@@ -32,6 +32,7 @@ from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.queries.streams import PAGE_BYTES, PAGE_ITEMS
 from fileserver.server.service.scheduler import CHANGE_COST, ITEM_COST, SENT_BYTES_PER_COST, Account, Scheduler
+from fileserver.store.queries.undo.from_history import instant_of
 
 INDEXED_AT_ONCE: Final = 1000
 _LOOKUPS_AT_ONCE: Final = 10_000
@@ -78,6 +79,7 @@ class Subscription:
     amendments: int | None = None
     """How many of the store's amendments it has fetched or skipped; None if it wants none."""
     awaited_amendments: int = 0
+    with_dates: bool = False
 
     @property
     def has_everything(self) -> bool:
@@ -128,6 +130,7 @@ class Watches:
         topic = self._join(query.prefix)
         watch = Subscription(caller, deliver, query.with_content, topic, after + 1, after, query.with_commits, readable)
         watch.began_at = store.version
+        watch.with_dates = query.with_dates
         if query.with_amendments:
             watch.amendments = store.amendments.count if query.after is None else store.amendments.count_before(after)
         if query.with_commits and (end := self._store.history.transactions.end_of(after)) > after:
@@ -222,7 +225,10 @@ class Watches:
             watch.open_commit = 0
         self._scheduler.spend(CHANGE_COST + ITEM_COST * len(events) + size // SENT_BYTES_PER_COST)
         self.resume(watch)
-        return EventPage(events, 0 if watch.with_content else self._backend.clock_us(), commits, amendments)
+        dates_us = (
+            [max(instant_of(self._store.history, each).date_us, 0) for each in events] if watch.with_dates else ()
+        )
+        return EventPage(events, 0 if watch.with_content else self._backend.clock_us(), commits, amendments, dates_us)
 
     def _amendments(self, watch: Subscription, count: int) -> list[Amendment] | Error:
         if (amendments := self._store.amendments.since(count)) is None:

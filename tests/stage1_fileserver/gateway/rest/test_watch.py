@@ -99,6 +99,7 @@ def test_events_follow_as_changes_are_made(web: Web) -> None:
     data: dict[str, Any] = json.loads(written.pop("data"))
     assert written == {"id": str(before + 2), "event": "write"}
     assert (data.pop("age"), data.pop("expires_in")) in [(0, 60), (0, 59), (1, 59)]
+    assert data.pop("date") == json.loads(web("GET", f"/log?from={before + 2}").body)["changes"][0]["date"]
     assert data == {"version": before + 2, "what": "write", "name": "w/1", "path": "w/1", "size": 5, "client": "anna"}
     assert (deleted["id"], deleted["event"]) == (str(before + 3), "delete")
 
