@@ -4,6 +4,7 @@ import { fileAddress } from "../addresses.js";
 import { DeletedBuckets } from "../buckets/deleted.js";
 import { verbFor } from "../file/versions.js";
 import { shownPath } from "../files/paths.js";
+import { nameParts } from "../files/rows.js";
 import { isOutage } from "../health.js";
 import { ask, attempt } from "../parts/dialogs.js";
 import { element, setText } from "../parts/elements.js";
@@ -199,7 +200,11 @@ function makeRow(page, change, deletedBuckets) {
     element(
       "div",
       { role: "gridcell" },
-      element("a", { tabindex: "-1", class: "name", href: fileAddress(path, "history"), title: name }, name),
+      element(
+        "a",
+        { tabindex: "-1", class: "name", href: fileAddress(path, "history"), title: name, "aria-label": name },
+        nameParts(name),
+      ),
     ),
     element("div", { role: "gridcell", class: "size" }, what === "write" || what === "append" ? size(bytes) : ""),
     element("div", { role: "gridcell", class: "version" }, `version ${version}`),

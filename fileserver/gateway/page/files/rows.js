@@ -88,7 +88,7 @@ function cell(kind) {
 }
 
 /** Divide a name in two, so that a long one is shortened in the middle: its end tells files apart. */
-function nameParts(name, words) {
+export function nameParts(name, words = []) {
   let at = name.length > 2 * TAIL ? name.length - TAIL : name.length;
   while (at > 0 && /[\p{M}\udc00-\udfff]/u.test(name.charAt(at))) at -= 1; // Not within a character.
   return [
