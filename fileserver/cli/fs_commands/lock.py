@@ -109,7 +109,7 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
     guard.adopt_orphans()
     unrelated = guard.descendants()  # A shell may have started these before it executed this program.
     ours, theirs = socket.socketpair()
-    connection = guard.Connection(ours.fileno())
+    connection = guard.MessagePipe(ours.fileno())
     with handled_signals(forward, *guard.FORWARDED), ours:
         with theirs:
             # In a group of its own, the guard survives what is sent to this one: ^Z, or the SIGKILL of timeout(1).
@@ -131,7 +131,7 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
 
 
 def _supervise(
-    connection: guard.Connection, held: HeldLock, lease_seconds: int, ends_at: float, signals: list[int]
+    connection: guard.MessagePipe, held: HeldLock, lease_seconds: int, ends_at: float, signals: list[int]
 ) -> tuple[str, int] | None:
     """Tell the guard of renewals and signals. Return its message, or None if that hasn't come when the lease ends."""
     is_lost = False

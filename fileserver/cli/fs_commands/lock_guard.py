@@ -47,7 +47,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 _LENGTH_BYTES: Final = 4
 
 
-class Connection:
+class MessagePipe:
     """Carries messages over one end of a socket pair. Loading `multiprocessing` would double the guard's CPU time."""
 
     def __init__(self, descriptor: int) -> None:
@@ -134,7 +134,7 @@ def end_descendants(kill_at: float, shared_group: int, spared: Collection[int] =
 
 
 class _Guard:
-    def __init__(self, holder: Connection) -> None:
+    def __init__(self, holder: MessagePipe) -> None:
         self._holder = holder
         self._command: Sequence[bytes]
         self._command, self._environment, self._group, self._lease_seconds, self._ends_at = holder.receive()
@@ -192,7 +192,7 @@ def _main() -> None:
             signal.signal(number, lambda _number, _frame: None)
     descriptor = int(sys.argv[1])
     os.set_inheritable(descriptor, False)
-    holder = Connection(descriptor)
+    holder = MessagePipe(descriptor)
     with suppress(EOFError, ConnectionError):  # bin/fs lock was killed.
         holder.send(_Guard(holder).run())
 
