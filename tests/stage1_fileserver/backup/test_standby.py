@@ -15,6 +15,7 @@ import pytest
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.drift import DriftFinder
 from fileserver.client import BadRequestError, Client, NoSuchFileError
+from fileserver.client.core.connection import Connection
 from fileserver.client.drivers.blocking import _Channel
 from fileserver.client.session import run
 from fileserver.client.watches.feed import Feed
@@ -29,10 +30,11 @@ from fileserver.model.commands import (
     TrackChanges,
     Write,
 )
+from fileserver.model.content.digests import BLOCK_BYTES
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import flags_of, with_flags
-from fileserver.model.queries import Dump, ListCopyRecords
+from fileserver.model.queries import Dump, ListCopyRecords, ReadRange
 from fileserver.store.tables.amendments import AMENDMENTS_MAX
 from tests.support.programs import invoke, one_line
 from tests.support.relay import Relay
@@ -137,6 +139,29 @@ def test_edits_and_renames_of_a_large_file_send_little(source, target, top, rela
 
 
 @pytest.mark.full
+def test_scattered_edits_of_a_large_file_are_read_together(source, target, top, relays, monkeypatch):
+    source.write(name := top + "large", LARGE * 2)
+    batches = []
+    exchange = Connection.exchange
+
+    def counted(connection, calls, *arguments):
+        if type(calls[0].request) is ReadRange:
+            batches.append(len(calls))
+        return exchange(connection, calls, *arguments)
+
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        with source.transaction() as transaction:
+            for block in range(0, 33, 2):  # The last one is short.
+                transaction.patch(name, block * BLOCK_BYTES + 1, f"{block:3}")
+        sent = len(relays[1].sent)
+        monkeypatch.setattr(Connection, "exchange", counted)
+        catch_up(standby, source)
+    assert max(batches) == 17
+    assert len(relays[1].sent) - sent < 17 * BLOCK_BYTES
+    assert files_of(target, top) == files_of(source, top)
+
+
 def test_large_transactions_arrive_as_one(source, target, top):
     write_many(source, top + "old/", 1100)
     with following(source, target, top) as standby:
