@@ -255,7 +255,7 @@ def test_an_event_source_is_told_to_retry_instead_of_getting_503(reply: bytes) -
 @pytest.mark.usefixtures("running_clock")
 def test_a_change_may_overtake_the_reply_to_a_keep_alive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fileserver.gateway.rest.routes.history.KEEP_ALIVE_SECONDS", 0.5)
-    replies = b"WATCH 5\r\n", b"CHANGE 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
+    replies = b"WATCH 5\r\n", b"DATED @1 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
     scripts = [replying(*replies), replying(b"")]  # After the pause, the server has gone.
     with scripted(lambda connection: scripts.pop(0)(connection)) as web:  # noqa: PLW0108
         body = web("GET", "/watch?pause=1").body
