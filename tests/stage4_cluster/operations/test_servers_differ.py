@@ -3,6 +3,7 @@
 import re
 import shlex
 import shutil
+import subprocess
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -13,7 +14,6 @@ from fileserver.client import Client
 from raftnode.storage.clock_file import CLOCK_NAME, read_commit
 from raftnode.storage.filesystem import OsFileSystem
 from tests.support.clusters import (
-    ROOT,
     MakeCluster,
     ProcessCluster,
     eventually,
@@ -21,7 +21,10 @@ from tests.support.clusters import (
     program_environment,
     run_program,
 )
+from tests.support.deployment.manual import blocks
 from tests.support.line_client import connected
+from tests.support.mounts import until
+from tests.support.prepared_servers import PATIENCE_SECONDS, Machine, Site
 
 ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child")
 
@@ -75,17 +78,14 @@ async def roll_back_server_2(cluster: ProcessCluster, images: Path, *, is_term_l
         roll_back(1, 2, 3)
 
 
-def saving_script(cluster: ProcessCluster, scratch: Path) -> str:
-    """Return the manual's commands, changed as it says for a cluster that is configured by hand."""
-    section = (ROOT / "docs/bad-day.md").read_text().partition("## Servers differ\n")[2]
-    script = section.partition("```sh\n")[2].partition("```")[0]
-    copy = scratch / "copy"
+def saving_script(scratch: Path, directory: Path, changes: dict[str, str]) -> str:
+    """Return the manual's commands for a server's directory, with these changes and with paths in ``scratch``."""
+    (script,) = blocks("bad-day.md", "Servers differ")
     for old, new in {
-        "--yes /var/lib/quintet-copy": f"--yes {copy}/server-1",
-        "--dir /var/lib/quintet-copy": f"--config {cluster.config_file} --id 1 --dir {copy}/server-1",
-        "/var/lib/quintet-copy": str(copy),
-        "/var/lib/quintet": str(scratch / "machine"),
-        "/root": str(scratch),
+        **changes,
+        "/var/lib/quintet-copy": str(scratch / "copy"),
+        "/var/lib/quintet": str(directory),
+        "/root/outvoted": str(scratch / "outvoted"),
         "quintet-fileserver": shlex.join(program_command("fileserver")),
         "quintet-fs": shlex.join(program_command("fs")),
     }.items():
@@ -94,13 +94,18 @@ def saving_script(cluster: ProcessCluster, scratch: Path) -> str:
     return script
 
 
+@pytest.fixture
+def network_namespaces() -> None:
+    if not shutil.which("ip") or subprocess.run([*ISOLATED, "true"], check=False).returncode:
+        pytest.skip("network namespaces aren't available")
+
+
 @pytest.mark.linux("network namespaces")
+@pytest.mark.usefixtures("network_namespaces")
 @pytest.mark.parametrize("is_term_later", [False, True])
 async def test_an_outvoted_server_stops_and_its_write_is_saved(
     make_cluster: MakeCluster, tmp_path: Path, is_term_later: bool
 ) -> None:
-    if not shutil.which("ip") or (await trio.run_process([*ISOLATED, "true"], check=False)).returncode:
-        pytest.skip("network namespaces aren't available")
     cluster = make_cluster(3)
     await roll_back_server_2(cluster, tmp_path / "images", is_term_later=is_term_later)
     address = f"127.0.0.1:{cluster.port(2)}"
@@ -118,7 +123,12 @@ async def test_an_outvoted_server_stops_and_its_write_is_saved(
     assert await cluster.exit_status(1) == 1
 
     shutil.copytree(cluster.place(1), tmp_path / "machine" / "server-1")
-    script = saving_script(cluster, tmp_path)
+    copy = tmp_path / "copy/server-1"
+    by_hand = {
+        "--yes /var/lib/quintet-copy": f"--yes {copy}",
+        "--dir /var/lib/quintet-copy": f"--config {cluster.config_file} --id 1 --dir {copy}",
+    }
+    script = saving_script(tmp_path, tmp_path / "machine", by_hand)
     await trio.run_process([*ISOLATED, "sh", "-ec", script], env=program_environment())
     restored = run_program(
         "fs", "--servers", address, "restore", tmp_path / "outvoted.backup", "--only", "lost", "--exact"
@@ -135,3 +145,69 @@ async def test_an_outvoted_server_stops_and_its_write_is_saved(
     await eventually("the problem ends", do_all_agree)
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         assert {client.read(name).text for name in ("lost", "a")} == {"acknowledged"}
+
+
+def write_through(site: Site, machines: list[Machine], name: str) -> dict:
+    """Start some servers, and let them acknowledge a file. Return the first one's status once it has the file."""
+    for machine in machines:
+        machine.start()
+    with site.admin(*machines) as client:
+        client.write(name, "acknowledged")
+    with site.admin(machines[0]) as client:
+        client.read(name)
+        return client.status()
+
+
+def found_three(site: Site, host: str) -> list[Machine]:
+    machines = site.machines[:3]
+    for machine in machines:
+        machine.address = f"{host}:{machine.port}"
+    site.found("--host", host).start()
+    for machine in machines[1:]:
+        assert machine.prepare("join", site.join_token, "--host", host).returncode == 0
+        machine.start()
+    for machine in machines:
+        machine.wait_for_voters(1, 2, 3)
+    return machines
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.linux("network namespaces")
+@pytest.mark.usefixtures("network_namespaces")
+def test_the_procedure_works_in_a_cluster_from_init_and_join(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", "/dev/null")  # As for services, programs find no other machine's server.
+    host = "127.0.0.2"
+    with Site(tmp_path) as site:
+        first, second, third = machines = found_three(site, host)
+        for machine in machines:
+            machine.kill()
+        shutil.copytree(second.directory, tmp_path / "image")
+        before = write_through(site, [first, second], "lost")
+        data = first.directory / "server-1"
+        until(lambda: read_commit(OsFileSystem(), data)[1] >= before["commit_index"], PATIENCE_SECONDS)
+        first.kill()
+        second.kill()
+        shutil.rmtree(second.directory)
+        shutil.copytree(tmp_path / "image", second.directory)
+        while write_through(site, [second, third], "a")["term"] <= before["term"]:
+            second.kill()
+            third.kill()
+
+        stopped = run_program("fileserver", "--dir", first.directory)
+        assert (stopped.returncode, '"Servers differ"' in stopped.stderr) == (1, True), stopped.stderr
+        # Like a real machine's address, the host doesn't exist in the new network namespace.
+        without_host = {"lo up\n": "lo up\nip route del local 127.0.0.0/8 dev lo table local\n"}
+        script = saving_script(tmp_path, first.directory, without_host)
+        subprocess.run([*ISOLATED, "sh", "-ec", script], env=program_environment(), check=True, timeout=60)
+        restored = site.fs(second, "restore", str(tmp_path / "outvoted.backup"), "--only", "lost", "--exact")
+        assert restored.returncode == 0, restored.stderr
+
+        subprocess.run('mv * "$(mktemp -d .old-XXXX)"', shell=True, cwd=first.directory, check=True)
+        joined = first.prepare("join", site.invite(second), "--replace", "1", "--host", host)
+        assert joined.returncode == 0, joined.stderr
+        first.start()
+        health = first.operate("health", "--wait", "1m")
+        assert health.returncode == 0, health.stdout
+        with site.admin(first) as client:
+            assert {client.read(name).text for name in ("lost", "a")} == {"acknowledged"}
