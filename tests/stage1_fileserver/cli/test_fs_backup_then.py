@@ -63,6 +63,16 @@ def test_an_empty_replacement_is_not_sent_off_site(fs: Run, tmp_path: Path) -> N
     assert (done.returncode, b"wasn't run" in done.stderr, (tmp_path / "sent").exists()) == (5, True, False)
 
 
+def test_the_command_does_not_run_while_latest_is_an_old_copy(fs: Run, alone: Address, tmp_path: Path) -> None:
+    (tmp_path / "latest").mkdir()  # As after scp -r, which follows symbolic links.
+    arguments = "backup", "--into", tmp_path, "--then", "touch ../sent"
+    done = fs(*arguments)
+    assert (done.returncode, b"move it away" in done.stderr) == (5, True)
+    assert ((tmp_path / "sent").exists(), last_backup(alone)) == (False, None)
+    (tmp_path / "latest").rename(tmp_path / "moved")
+    assert (fs(*arguments).returncode, (tmp_path / "sent").exists()) == (0, True)
+
+
 def test_the_command_gets_no_credentials(alone: Address, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Client([alone]) as client:
         token = client.users.add("root", admin=[""])

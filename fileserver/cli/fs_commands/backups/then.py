@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from fileserver.backup.archive import BadBackup
-from fileserver.backup.series import Saved
+from fileserver.backup.series import LATEST, Saved
 from fileserver.backup.sources import DirectorySource
 from fileserver.cli.common import explain, interruptible
 from fileserver.cli.fs_commands import lock_guard
@@ -32,6 +32,8 @@ def run_in(saved: Saved, command: str, *, may_use_stdout: bool) -> tuple[str, bo
     """Run a shell command in a backup. Return why it has failed, if it has, and whether the backup is still intact."""
     if saved.awaits_restore:  # Off site, this backup would pass for the latest one.
         return "the command of --then wasn't run, because the cluster is new and has no files: restore it first", True
+    if saved.is_latest_stale:  # A command that goes through latest would succeed in sending an old backup.
+        return f"the command of --then wasn't run, because {LATEST} doesn't lead to the new backup", True
     unreliable = _changed_files(saved.path)  # Some file systems don't keep modification times.
     try:
         status = _run(command, saved.path, None if may_use_stdout else _STANDARD_ERROR)
@@ -43,7 +45,7 @@ def run_in(saved: Saved, command: str, *, may_use_stdout: bool) -> tuple[str, bo
         return f"the command of --then has changed or removed {what}: {advice}", False
     if status:
         how = f"exited with {status}" if status > 0 else f"was killed by signal {-status}"
-        return f"the command of --then {how}, so {saved.path} is complete, but doesn't count as the last backup", True
+        return f"the command of --then {how}: {saved.path} is complete, but doesn't count as the last backup", True
     return "", True
 
 
