@@ -30,19 +30,21 @@ def file_versions(session: Session, name: Name) -> Iterator[Version]:
 def deleted_files(session: Session, name: Name) -> Iterator[Version] | None:
     """Return the newest kept version of each deleted file in a folder, or else of the file with this name.
 
-    Return None if there is no such folder or file, and nothing is kept of one. Raises ClientError.
+    A file that was renamed isn't deleted. Return None if there is no such folder or file, and nothing is
+    kept of one. Raises ClientError.
     """
     prefix = name and name.removesuffix(b"/") + b"/"
     if not name or has_versions(session, prefix):
         found = _paged(session, ListAllVersions(PAGE_VERSIONS, only_deleted=True, prefix=prefix))
-        return (each for each in found if not each.name.endswith(b"/"))
+        return (each for each in found if not (each.is_moved or each.name.endswith(b"/")))
     versions = file_versions(session, name)
     newest = next(versions, None)
     if newest is None:
         return None
     if newest.kind is VersionKind.CURRENT:
         return iter(())
-    return islice((each for each in chain([newest], versions) if each.kind is VersionKind.KEPT), 1)
+    last_kept = islice((each for each in chain([newest], versions) if each.kind is VersionKind.KEPT), 1)
+    return (each for each in last_kept if not each.is_moved)
 
 
 def has_versions(session: Session, prefix: Name) -> bool:

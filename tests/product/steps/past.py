@@ -205,15 +205,19 @@ def read_versions(world, name):
     kept = {len(file.content) for file in known if not file.is_lock}
     require(kept <= sizes, f"the list lacks versions with {kept - sizes} bytes")
     if (held := [each for each in versions if each.get("kept")]) and not model.tree.has_lock(name):
-        _check_space(world, held, is_deleted=name not in model.tree.files)
+        _check_space(world, path, held, is_deleted=name not in model.tree.files)
 
 
-def _check_space(world, kept, *, is_deleted):
+def _check_space(world, path, kept, *, is_deleted):
     """``du --versions`` and ``ls --deleted`` agree with the kept versions of a file."""
     (usage,) = json_lines(world.fs("du", "--versions", "-s", "--json", world.top))
     require(usage["kept_bytes"] >= sum(each["size"] for each in kept), f"{usage} lacks kept versions")
     deleted = json_lines(world.fs("ls", "--deleted", "--json", world.top))
     listed = [each["version"] for each in deleted if each["name"] == kept[0]["name"]]
+    if is_deleted and not listed:
+        changes = json_lines(world.fs("log", "--json", path))
+        require(any("renamed_to" in each for each in changes), "ls --deleted lacks a file that was never renamed")
+        return
     require(listed == [kept[0]["version"]] * is_deleted, f"ls --deleted has the versions {listed}")
 
 

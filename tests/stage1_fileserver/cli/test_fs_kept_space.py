@@ -53,6 +53,14 @@ def test_ls_lists_each_deleted_file_once(fs, client):
     assert lines(fs("ls", "--deleted", "shop")) == ["a%20b", "old/gone"]
 
 
+def test_a_renamed_file_is_not_deleted(fs, client):
+    client.rename("shop/live", "shop/renamed")
+    assert lines(fs("ls", "--deleted", "shop")) == ["a%20b", "old/gone", "z"]
+    assert lines(fs("ls", "--deleted", "shop/live")) == []
+    client.delete("shop/renamed")
+    assert lines(fs("ls", "--deleted", "shop")) == ["a%20b", "old/gone", "renamed", "z"]
+
+
 def test_a_user_sees_only_readable_versions(fs, client, alone, monkeypatch):
     with Client([alone], auth=("root", client.users.add("root", admin=[""]))) as root:
         monkeypatch.setenv("QUINTET_TOKEN", root.users.add("anna", read=["shop/old/"]))
@@ -63,6 +71,12 @@ def test_a_user_sees_only_readable_versions(fs, client, alone, monkeypatch):
     for command in ("du", "--versions"), ("ls", "--deleted"), ("du",):
         done = fs(*command, "shop/z")
         assert (done.returncode, done.stdout) == (2, b"")
+
+
+@pytest.mark.parametrize("command", [("du", "--versions"), ("ls", "--deleted")])
+def test_the_advice_for_a_mistyped_path_shows_the_same(fs, client, command):
+    advised = fs(*command, "s3://shop/old/").stderr.decode().partition("use bin/fs ")[2].split()
+    assert lines(fs(*advised)) == lines(fs(*command, "shop/old/"))
 
 
 def test_the_manuals_examples(fs, client):
