@@ -67,14 +67,11 @@ async def warn_if_truncated(session: AnySession, prefix: Name) -> None:
         logging.getLogger("fileserver.client").warning("%s", describe_truncation(oldest))
 
 
-async def describe_timestamp(session: AnySession, bound: int) -> str:
+async def describe_timestamp(session: AnySession, bound: int, alternative: str) -> str:
     """Return an error message if a bound of the log is a Unix time instead of a version, and otherwise nothing."""
     if bound < _TIMESTAMP_MIN:
         return ""
     latest = status_in(await session.call(GetStatus())).version
     if bound <= latest + 1:
         return ""
-    return (
-        f"{bound} looks like a Unix timestamp, but the log is selected by version, and the latest is {latest}: "
-        "pass a version, or filter the changes by their age"
-    )
+    return f"{bound} looks like a Unix timestamp, but the latest version is {latest}: pass a version, or {alternative}"

@@ -113,7 +113,7 @@ def log(
 
 def _query_for(client: Client, path: str | None, prefix: str | None, period: Mistake) -> ListChanges:
     for bound in period.since, period.until:
-        if isinstance(bound, int) and (mistake := run(describe_timestamp(client.session, bound))):
+        if isinstance(bound, int) and (mistake := run(describe_timestamp(client.session, bound, "a date or an age"))):
             fail(mistake)
     query = run(listing_for(client.session, period))
     if path is not None:
