@@ -269,6 +269,7 @@ class AloneBackend:
             last_restore=format_date(store.last_restore_us),
             users_awaiting_keys=store.users.first_awaiting_keys(),
             last_backup=format_date(store.last_backup_us),
+            backup_user_since=format_date(store.users.oldest_backup_token_us()),
             standbys=standby_statuses(store.progress_records, self.clock_us(), self._date.read_us()),
             webhooks=webhook_statuses(store.progress_records, self.clock_us(), self._date.read_us()),
             servers=[MemberStatus.parse(server | {"match_index": self._changes, "alive": True})],

@@ -550,24 +550,32 @@ def _upgrade(status: ServerStatus, _server: str) -> _Found:
 
 
 def _backup(status: ServerStatus, _server: str) -> _Found:
-    """Stay silent about a cluster that has never been backed up, which may be meant to have no backups."""
+    """Stay silent about a cluster without any backup, restore or backup user, which may be meant to have no backups."""
     age_max = status.backup_age_max_seconds
-    if status.last_backup and status.date and age_max:
-        made = datetime.fromisoformat(status.last_backup)
-        if (datetime.fromisoformat(status.date) - made).total_seconds() > age_max:
-            message = f"the last backup, of {made:%Y-%m-%d %H:%M} UTC, is more than {roughly(age_max)} old"
-            advice = "Read the log of the backup job. If backups are meant to be rarer, raise `backup_age_max`."
-            yield "backup_old", message, advice
+    awaited_since = status.last_backup or status.last_restore or status.backup_user_since
+    if not (awaited_since and status.date and age_max):
+        return
+    since = datetime.fromisoformat(awaited_since)
+    if (datetime.fromisoformat(status.date) - since).total_seconds() <= age_max:
+        return
+    when = f"{since:%Y-%m-%d %H:%M} UTC"
+    if status.last_backup:
+        message = f"the last backup, of {when}, is more than {roughly(age_max)} old"
+        advice = "Read the log of the backup job. If backups are meant to be rarer, raise `backup_age_max`."
+    elif status.last_restore:
+        message = f"there has been no backup since the restore of {when}"
+        advice = (
+            "Install the job again with `sudo quintet-fs backup --into DIR --service`, and repeat its other options, "
+            "such as `--keep` and `--then`."
+        )
+    else:
+        message = f"no backup has succeeded yet, although there has been a backup user since {when}"
+        advice = "Read the log of the backup job. If you want no backups, set `backup_age_max` to 0."
+    yield "backup_old", message, advice
 
 
 def _restore(status: ServerStatus, _server: str) -> _Found:
     """Report what a restore has left to do."""
-    age_max = status.backup_age_max_seconds
-    if status.last_restore and not status.last_backup and status.date and age_max:
-        restored = datetime.fromisoformat(status.last_restore)
-        if (datetime.fromisoformat(status.date) - restored).total_seconds() > age_max:
-            message = f"there has been no backup since the restore of {restored:%Y-%m-%d %H:%M} UTC"
-            yield "backup_old", message, "Install the job again with `sudo quintet-fs backup --into DIR --service`."
     if status.users_awaiting_keys:
         advice = (
             "Set each with `bin/fs users key NAME`, or run `bin/fs users revoke NAME` if that user needs none. "

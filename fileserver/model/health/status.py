@@ -234,6 +234,8 @@ class ServerStatus(_JsonObject):
     tls_only_buckets: Sequence[str] = ()
     """The first buckets whose policies deny requests without TLS."""
     last_backup: str | None = None
+    backup_user_since: str | None = None
+    """When the oldest token of a backup user was set. Such a user shows that the cluster is meant to have backups."""
     last_restore: str | None = None
     users_awaiting_keys: Sequence[str] = ()
     """The first users whose S3 keys a restore couldn't bring back."""
@@ -287,7 +289,7 @@ _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
     "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged"
-    "|last_restore|hosts|expires|issuer_expires|fingerprint|id",
+    "|backup_user_since|last_restore|hosts|expires|issuer_expires|fingerprint|id",
 )
 
 

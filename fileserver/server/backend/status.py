@@ -101,6 +101,7 @@ def status_of(
         last_restore=format_date(store.last_restore_us),
         users_awaiting_keys=store.users.first_awaiting_keys(),
         last_backup=format_date(store.last_backup_us),
+        backup_user_since=format_date(store.users.oldest_backup_token_us()),
         backup_age_max_seconds=config.backup_age_max_seconds,
         save_us=round(node.disk_speed.average_us),
         disk_wait_seconds=disk_wait_seconds,

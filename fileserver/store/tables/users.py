@@ -29,6 +29,8 @@ from fileserver.model.access.users import (
     ALL_RIGHTS,
     ANONYMOUS,
     ANYONE,
+    BACKUP,
+    BACKUP_KEYS,
     BY_CERTIFICATE,
     BY_SERVER,
     NO_RIGHTS,
@@ -84,6 +86,8 @@ class UserTable:
     names: SortedList = attrs.field(factory=SortedList, init=False)
     awaiting_keys: dict[Name, None] = attrs.field(factory=dict, init=False)
     """The users with `User.awaits_key`."""
+    _backup_users: dict[Name, None] = attrs.field(factory=dict, init=False)
+    """The users who were given the permission for backups itself."""
     _rights: dict[Name, Rights] = attrs.field(factory=dict, init=False)
     """A cache."""
     _admins: dict[Name, None] = attrs.field(factory=dict)
@@ -125,6 +129,11 @@ class UserTable:
     def first_awaiting_keys(self) -> list[str]:
         """Return some of the `awaiting_keys`, for the status."""
         return [name.decode(errors="replace") for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
+
+    def oldest_backup_token_us(self) -> int:
+        """Return since when a backup user has had its token; 0 if there is none, or no date is known."""
+        dates = (self.by_name[name].token_set_us for name in self._backup_users)
+        return min(filter(None, dates), default=0)
 
     def limit_of(self, name: Name) -> int:
         """Return a user's request limit; 0 means unlimited."""
@@ -254,6 +263,7 @@ class UserTable:
             self.names = SortedList()
             self._admins = {}
             self.awaiting_keys = {}
+            self._backup_users = {}
             self.digest = 0
             self.size_bytes = 0
             self._rights.clear()
@@ -284,6 +294,7 @@ class UserTable:
         self.size_bytes = new.size_bytes
         self._admins = new._admins
         self.awaiting_keys = new.awaiting_keys
+        self._backup_users = new._backup_users
         self._rights.clear()
 
     def _to_change(self, rights: Rights, name: Name) -> User:
@@ -321,6 +332,8 @@ class UserTable:
         self._forget(user.name)
         if user.awaits_key:
             self.awaiting_keys[user.name] = None
+        if any(level in (BACKUP, BACKUP_KEYS) for level, _ in user.permissions):
+            self._backup_users[user.name] = None
         if _is_admin(user):
             self._admins[user.name] = None
         for each in user.old_secrets:
@@ -330,6 +343,7 @@ class UserTable:
         """Drop what was derived from a user's permissions."""
         self._admins.pop(name, None)
         self.awaiting_keys.pop(name, None)
+        self._backup_users.pop(name, None)
         self._rights.pop(name, None)
         if name == ANYONE:
             self._rights.clear()

@@ -67,6 +67,19 @@ def test_keys_are_saved_only_on_request_and_with_their_permission(
     assert keys_in(tmp_path / "again") == {b"root": key}
 
 
+def test_the_status_says_since_when_there_is_a_backup_user(root: Client) -> None:
+    assert root.status()["backup_user_since"] is None
+    root.users.add("job", backup=True)
+    since = root.status()["backup_user_since"]
+    assert since
+    root.users.add("later", backup_keys=True)
+    assert root.status()["backup_user_since"] == since
+    root.users.remove("job")
+    assert root.status()["backup_user_since"] >= since
+    root.users.remove("later")
+    assert root.status()["backup_user_since"] is None
+
+
 @pytest.mark.linux("/dev/full")
 def test_only_a_backup_on_disk_counts(fs: Run, root: Client, alone: Address, tmp_path: Path) -> None:
     before, arguments = root.status()["last_backup"], ("--servers", str(alone), "backup", "-")

@@ -68,3 +68,11 @@ def test_until_the_upgrade_a_restore_is_refused_as_by_the_previous_release(line:
 def test_a_backup_user_is_refused_in_a_log_of_release_0_4() -> None:
     command = SetUser(b"root", b"admin \nbackup", exists=False)
     assert [run(store_at(version), command) for version in (3, 4)] == [Invalid(Reason.BAD_USER), 0]
+
+
+def test_the_date_of_a_backup_users_token_survives_a_snapshot() -> None:
+    store = store_at(5)
+    run(store, SetUser(b"root", b"admin \ntoken c d", exists=False))
+    assert store.users.oldest_backup_token_us() == 0
+    run(store, SetUser(b"job", b"backup\ntoken e f", exists=False))
+    assert restored(store.snapshot()).users.oldest_backup_token_us() == DATE_US

@@ -117,3 +117,13 @@ def test_restoring_after_a_playbook_has_backed_up_a_rebuilt_cluster(tmp_path, mo
         fs(new, "users", "key", "gallery")
         fs(new, "backup", "--into", tmp_path)
         assert "restore" not in fs(new, "health")
+
+
+def test_health_reports_a_job_whose_command_has_never_succeeded(tmp_path):
+    with cluster(backup_age_max=1) as servers:
+        fs(servers, "users", "add", "root", "--admin", "")
+        fs(servers, "users", "add", "job", "--backup")
+        fs(servers, "backup", "--into", tmp_path, "--then", "false", status=5)
+        eventually(lambda: "no backup has succeeded" in fs(servers, "health"), "the failing job isn't reported")
+        fs(servers, "backup", "--into", tmp_path, "--then", "true")
+        assert "no backup has succeeded" not in fs(servers, "health")

@@ -248,7 +248,7 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
         )
     warn(
         "to do: backups don't contain jobs: schedule the nightly backup again (on a machine with systemd, "
-        "run sudo quintet-fs backup --into DIR --service), "
+        "run sudo quintet-fs backup --into DIR --service with its earlier options, such as --then), "
         "and set up any mounts. Webhooks also need --set-position 0 to report all files, or --set-position now. "
         "A standby may have newer files than this backup: list the differences with "
         "copy --check, and copy back what you need. Only then resume its copy with one pass of copy --delete, "
