@@ -24,6 +24,9 @@ def test_the_dates_of_many_buckets_are_not_all_looked_up_at_once() -> None:
     async def no_buckets():
         return []
 
-    call = SimpleNamespace(query={}, files=files, lookup=lookup, buckets_with_rules=no_buckets)
+    async def wait(_limit):
+        pass
+
+    call = SimpleNamespace(query={}, files=files, lookup=lookup, buckets_with_rules=no_buckets, wait_to_list=wait)
     assert asyncio.run(list_buckets(call)).body.count(b"<CreationDate>") == 600
     assert max(tasks) < 300

@@ -120,7 +120,7 @@ def test_a_bucket_with_an_unusual_name_stays_usable(page, client):
     client.write("From_Script/a", "1")
     page.goto("/#/file/From_Script/a")
     button(page.get_by_role("article"), "Rename").click()
-    page.keyboard.type("b\n")
+    page.locator("input:focus").press_sequentially("b\n")
     expect(page.get_by_text("Renamed a to b")).to_be_visible()
 
 
@@ -128,7 +128,7 @@ def test_a_quota_reopens_as_it_was_typed(page, client):
     client.write("limited/a", "1")
     page.goto("/#/bucket/limited/")
     button(page, "Set quota").click()
-    page.keyboard.type("1.1\n")
+    page.locator("input:focus").press_sequentially("1.1\n")
     button(page, "Change quota").click()
     expect(page.get_by_label("Maximum size")).to_have_value("1.1")
     expect(page.get_by_label("Unit")).to_have_value("GB")

@@ -87,7 +87,7 @@ def test_each_way_to_replace_a_file_says_whether_it_is_kept(page, client, bucket
 
     page.goto(f"/#/files/{bucket}/from/")
     choose(page, "Rename")
-    page.keyboard.type("to\n")
+    page.locator("input:focus").press_sequentially("to\n")
     expect_question("Replace 1 item?")
 
     page.goto(f"/#/file/{bucket}/a")
@@ -96,7 +96,7 @@ def test_each_way_to_replace_a_file_says_whether_it_is_kept(page, client, bucket
     chooser.value.set_files({"name": "a", "mimeType": "text/plain", "buffer": b"two"})
     expect_question("Replace 1 file?")
     button(page.get_by_role("article"), "Rename").click()
-    page.keyboard.type("b\n")
+    page.locator("input:focus").press_sequentially("b\n")
     expect_question("Replace 1 file?")
     button(page, "Never expires").click()
     expect_question("When does this file expire?")
