@@ -321,6 +321,7 @@ def _unfinished(result_type: type) -> Callable[[], Any]:
 
 
 _UnfinishedListedFile: Final = _unfinished(ListedFile)
+_UnfinishedNamedFile: Final = _unfinished(NamedFile)
 _UnfinishedFileInfo: Final = _unfinished(FileInfo)
 _UnfinishedChange: Final = _unfinished(Change)
 
@@ -334,6 +335,19 @@ def listed(name: bytes, file: files.File) -> ListedFile:
     result.size_bytes = size
     result.expires_in_seconds = deadline_us // MICROSECONDS
     result.__class__ = ListedFile
+    return result  # type: ignore[no-any-return]
+
+
+def with_content(name: bytes, file: files.File, content: bytes) -> NamedFile:
+    """Return the result for a file in a dump."""
+    version, deadline_us, size, _, _, _, _ = file
+    result = _UnfinishedNamedFile()
+    result.name = returned_name(name) if _PERCENT in name else name
+    result.version = version
+    result.size_bytes = size
+    result.expires_in_seconds = deadline_us // MICROSECONDS
+    result.content = content
+    result.__class__ = NamedFile
     return result  # type: ignore[no-any-return]
 
 

@@ -11,11 +11,10 @@ from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
-from fileserver.client.results import NamedFile, returned_name
+from fileserver.client.results import NamedFile, with_content
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Busy, Reason
-from fileserver.model.files import MICROSECONDS
 from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
 from fileserver.protocol.reply_parser import End
@@ -65,8 +64,7 @@ async def _collect(dump: Download, prefix: str) -> list[NamedFile]:
                     f"read_all() returns at most {BYTES_MAX >> 20} MiB, but {prefix!r} has more: {_ADVICE}"
                 )
             content = await _streamed(dump) if dump.streamed_bytes else bytes_of(file.content)
-            seconds = file.deadline_us // MICROSECONDS
-            files.append(NamedFile(returned_name(name), file.version, file.size, seconds, content))
+            files.append(with_content(name, file, content))
     return files
 
 
