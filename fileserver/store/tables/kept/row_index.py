@@ -352,8 +352,12 @@ class RowIndex:
         key: _Key = start, b"", 0
         while found := next(self._between(key, (end, b"", 0)), None):
             leaf, first, stop = found
-            ends = {name: at for at, name in enumerate(leaf.names[first:stop], first + 1)}  # The last one stays.
-            for name, after in ends.items():
+            names = leaf.names
+            while first < stop:  # A listing by folder reads only the first name, so don't look further ahead.
+                name = names[first]
+                after = first + 1
+                while after < stop and names[after] == name:
+                    after += 1
                 if after == stop or (last < VERSION_MAX and path_of(name) == start):
                     yield name, self.rows_of(name, last=last if path_of(name) == start else VERSION_MAX, reverse=True)
                 else:
