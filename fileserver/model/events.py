@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import IntEnum
-from typing import NamedTuple
+from functools import partial
+from typing import Final, NamedTuple
 
 from fileserver.model.content.contents import Content
 from fileserver.model.files import Name
@@ -34,6 +36,10 @@ class Event(NamedTuple):
     """Who made it; empty if unknown."""
     content: Content | None
     """What was written or appended; None if the history no longer has it."""
+
+
+as_event: Final[Callable[[tuple[object, ...]], Event]] = partial(tuple.__new__, Event)
+"""Make an `Event` from all of its fields, in half the time that its constructor takes."""
 
 
 class Amendment(NamedTuple):

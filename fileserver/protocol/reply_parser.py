@@ -28,7 +28,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Generator, Iterator
-from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from fileserver.model import answers
@@ -38,7 +37,7 @@ from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.content.blobs import BlobId, Location
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Error
-from fileserver.model.events import Amendment, Event
+from fileserver.model.events import Amendment, Event, as_event
 from fileserver.model.files import MICROSECONDS, File, Name, PackedOrigin, as_file, with_flags
 from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.locks.file_locks import Claim, parse_spans
@@ -57,8 +56,6 @@ HIDDEN_TOKEN: Final = b"*"
 """Stands for the hash of a user's token, which servers don't send."""
 _PAGE_BYTES: Final = 16 * 1024
 """How much of a listing is parsed at a time. The objects take several times as much, for each reply in progress."""
-_event: Final[Callable[[tuple[object, ...]], Event]] = partial(tuple.__new__, Event)
-"""Make an `Event` from all of its fields, in half the time that its constructor takes."""
 
 
 @value
@@ -418,7 +415,7 @@ def _undo_page(lines: bytes) -> answers.UndoPage:
 
 
 def _change_page(lines: bytes) -> answers.ChangePage:
-    from fileserver.model.keeping.undo import ListedChange, ListScope  # noqa: PLC0415 - few programs need it
+    from fileserver.model.keeping.undo import ListScope, as_listed_change  # noqa: PLC0415 - few programs need it
 
     changes = []
     scope = None
@@ -429,8 +426,8 @@ def _change_page(lines: bytes) -> answers.ChangePage:
             case [version, kind, name, size, age, client, date, other] if kind in _KINDS:
                 author = b"" if client == NOBODY else client
                 other_name = None if other == b"-" else other[1:]
-                fields = _KINDS[kind], name, int(size), int(age), author, int(date[1:]), other_name
-                changes.append(ListedChange(int(version), *fields))
+                fields = int(version), _KINDS[kind], name, int(size), int(age), author, int(date[1:]), other_name
+                changes.append(as_listed_change(fields))
             case _:
                 raise ValueError(f"not a change: {line[:100]!r}")
     return answers.ChangePage(changes, scope)
@@ -450,7 +447,7 @@ def _logged_event(
     deadline_us = int(exptime) * MICROSECONDS if exptime else 0
     clock_us = -int(age) * MICROSECONDS
     client = b"" if client == NOBODY else client
-    return _event((int(version), _KINDS[kind], name, int(size), deadline_us, clock_us, client, None))
+    return as_event((int(version), _KINDS[kind], name, int(size), deadline_us, clock_us, client, None))
 
 
 def _event_page(lines: bytes) -> EventPage:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import IntEnum
+from functools import partial
 from typing import Final, NamedTuple
 
 from fileserver.model.events import EventKind
@@ -98,6 +100,10 @@ class ListedChange(NamedTuple):
     """The cluster's date, by which an undo selects the change."""
     other_name: Name | None = None
     """A rename is a write, which has the old name here, and a deletion, which has the new one; or `UNKNOWN_SOURCE`."""
+
+
+as_listed_change: Final[Callable[[tuple[object, ...]], ListedChange]] = partial(tuple.__new__, ListedChange)
+"""Make a `ListedChange` from all of its fields, in half the time that its constructor takes."""
 
 
 class ListScope(NamedTuple):

@@ -142,6 +142,7 @@ def test_each_kind_of_change_is_described(source):
         (EXPIRE, b"s/b", 0, b"", None),
     ]
     assert (changes[3].date_us, changes[3].age_seconds in (9, 10), known_since) == (TODAY_US + 2, True, BEGINNING)
+    assert listing(store, is_unfiltered=True)[0] == changes
 
 
 def test_both_halves_of_a_rename_name_each_other(source):
@@ -152,6 +153,7 @@ def test_both_halves_of_a_rename_name_each_other(source):
     renames = [(each.kind, each.name, each.other_name) for each in listing(store)[0] if each.other_name is not None]
     pairs = (b"s/a", b"s/b"), (b"s/b", b"s/c"), (b"s/x", b"s/y")
     assert renames == [half for old, new in pairs for half in ((WRITE, new, old), (DELETE, old, new))]
+    assert listing(store, is_unfiltered=True) == listing(store)
     assert [each.other_name for each in listing(store, name=b"s/b")[0]] == [b"s/a", b"s/c"]
     assert [each.other_name for each in listing(store, name=b"s/b", readable=(b"s/b",))[0]] == [UNKNOWN_SOURCE] * 2
 

@@ -96,6 +96,12 @@ class StepReader:
         source = self._source_of(event, began.version)
         return FileStep(began, event.client, before, event.version, source=source, change=event.version)
 
+    def other_half(self, event: Event, transaction: int) -> Name | None:
+        """Return the other name if a change is half of a rename, given the first version of its transaction."""
+        if event.kind not in _REMOVALS:
+            return self._source_of(event, transaction)
+        return self._target_of(event, transaction) if event.kind is EventKind.DELETE else None
+
     def _source_of(self, event: Event, transaction: int) -> Name | None:
         """Return the name from which a change has moved its file."""
         lineage = _lineage_of(self._state.history, event.version)

@@ -20,7 +20,7 @@ from fileserver.model.access.users import is_within
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant
-from fileserver.model.keeping.undo import UNKNOWN_SOURCE, ListedChange, ListScope
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, ListedChange, ListScope, as_listed_change
 from fileserver.model.queries import ListChanges
 from fileserver.store.queries.undo import from_rows
 from fileserver.store.queries.undo.from_history import StepReader, instant_of
@@ -65,6 +65,8 @@ class Lister:
         """The ids and names of the next rows in the period, once they have been needed."""
         self._beyond_history = 0
         """The last version that the history no longer had when it was examined."""
+        self._included: tuple[int, int, bytes] | None = None
+        """The last arguments for which `_includes` was true."""
         self._targets: dict[Name, Name] = {}
         """By old name: the new name of the renames whose deletion is yet to come."""
         self.scope = ListScope()
@@ -137,7 +139,36 @@ class Lister:
 
     def _recent_change(self, event: Event) -> ListedChange | None:
         history = self._state.history
-        is_dated = bool(history.dates.recorded_us(event.version))
+        version, kind, name, size, deadline_us, clock_us, author, _ = event
+        date_us = history.dates.recorded_us(version)
+        is_plain = self._query.is_unfiltered or (kind is EventKind.WRITE and not deadline_us)
+        if is_plain and date_us and version >= history.first_with_content:
+            # Neither a row nor the replaced version can matter, and looking those up would double the cost.
+            transaction = history.transactions.start_of(version)
+            if not self._includes(transaction, date_us, author):
+                return None
+            other_name = self._reader.other_half(event, transaction)
+        elif found := self._recent_step(event, is_dated=bool(date_us)):
+            step, other_name = found
+            author = step.author
+            date_us = step.began.date_us
+        else:
+            return None
+        age_seconds = max(self._clock_us - clock_us, 0) // MICROSECONDS
+        return self._listed(version, kind, name, size, age_seconds, author, date_us, other_name)
+
+    def _includes(self, transaction: int, date_us: int, author: bytes) -> bool:
+        """Return whether the period includes a change. The answer is the same for the rest of its transaction."""
+        key = transaction, date_us, author
+        if key != self._included:
+            if not self._selection.period.includes(Instant(transaction, date_us), author):
+                return False
+            self._included = key
+        return True
+
+    def _recent_step(self, event: Event, *, is_dated: bool) -> tuple[FileStep, Name | None] | None:
+        """Return a selected change as an undo sees it, and the other name if it is half of a rename."""
+        history = self._state.history
         may_hide_lock = bool(event.deadline_us) and not self._query.is_unfiltered
         step = self._reader.single_step(event, with_details=may_hide_lock or not is_dated)
         other_name = step.source or step.target
@@ -147,10 +178,7 @@ class Lister:
                 kept, kept_name = self._kept_step(row, self._replaced_by(row))
                 step = kept._replace(began=Instant(step.began.version, row.since_us))
                 other_name = other_name or kept_name
-        if not self._selects(step):
-            return None
-        age_seconds = max(self._clock_us - event.clock_us, 0) // MICROSECONDS
-        return self._listed(event.version, event.kind, event.name, event.size, age_seconds, step, other_name)
+        return (step, other_name) if self._selects(step) else None
 
     # The rows
 
@@ -212,7 +240,7 @@ class Lister:
                 kind = EventKind.APPEND
                 size -= replaced.size
         age_seconds = max(self._date_us - row.since_us, 0) // MICROSECONDS
-        return self._listed(row.id, kind, row.name, size, age_seconds, step, other_name)
+        return self._listed(row.id, kind, row.name, size, age_seconds, step.author, step.began.date_us, other_name)
 
     def _size_of(self, row: Row) -> int:
         file = from_rows.file_in(self._state, row)
@@ -231,7 +259,15 @@ class Lister:
     # The result
 
     def _listed(
-        self, version: int, kind: EventKind, name: Name, size: int, age: int, step: FileStep, other_name: Name | None
+        self,
+        version: int,
+        kind: EventKind,
+        name: Name,
+        size: int,
+        age: int,
+        author: bytes,
+        date_us: int,
+        other_name: Name | None,
     ) -> ListedChange:
         if other_name is not None:
             if kind is EventKind.DELETE:
@@ -242,7 +278,7 @@ class Lister:
             if not is_within(other_name, self._readable):
                 other_name = UNKNOWN_SOURCE
         self._left -= (len(name) + len(other_name or b"")) // _NAME_BYTES_PER_CHANGE
-        return ListedChange(version, kind, name, size, age, step.author, step.began.date_us, other_name)
+        return as_listed_change((version, kind, name, size, age, author, date_us, other_name))
 
     def _known_since(self, first: int) -> Instant:
         """Return the change from which on the list is complete; `BEGINNING` if none of the examined ones is missing."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.content.contents import Content
-from fileserver.model.events import Event, EventKind
+from fileserver.model.events import Event, EventKind, as_event
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, Name
 from fileserver.store.tables.history.lineages import LineageTable
 
@@ -43,7 +43,7 @@ class OneChange(NamedTuple):
         """Return the change."""
         name, kind, clock_us, client, deadline_us, start, end, content, lineage = self
         written = lineages.slice(lineage, start, end) if lineage else content
-        return Event(version, _KINDS[kind], name, end - start, deadline_us, clock_us, client, written)
+        return as_event((version, _KINDS[kind], name, end - start, deadline_us, clock_us, client, written))
 
     def has_content(self, _at: int, lineages: LineageTable) -> bool:
         """Return whether the event has its content."""
@@ -85,7 +85,7 @@ class WriteRun(NamedTuple):
         deadline_us = deadlines[at] if deadlines else 0
         client = clients[at] if clients else b""
         content = contents[at] if contents else None
-        return Event(version, EventKind.WRITE, names[at], sizes[at], deadline_us, clock_us, client, content)
+        return as_event((version, EventKind.WRITE, names[at], sizes[at], deadline_us, clock_us, client, content))
 
     def has_content(self, at: int, lineages: LineageTable) -> bool:
         """Return whether an event has its content."""
