@@ -59,7 +59,7 @@ class _HashOfParts:
         self._part = new_hash()
         self.count: Final = len(sizes)
 
-    def update(self, data: bytes, /) -> None:
+    def update(self, data: bytes | bytearray, /) -> None:
         while self._missing_bytes and len(data) >= self._missing_bytes[0]:
             end = self._missing_bytes.popleft()
             self._part.update(data[:end])
