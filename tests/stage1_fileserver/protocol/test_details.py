@@ -150,3 +150,8 @@ def test_a_version_needs_its_keys(parse_lines) -> None:
 def test_an_age_of_zero_is_not_taken_for_an_unknown_age() -> None:
     version = Version(b"a", VersionKind.RECENT, File(3, 0, 0, b""), 3, clock_us=5)
     assert parse_version(encode_version(version, 5)) == version._replace(clock_us=-1)
+
+
+def test_a_deletion_says_that_it_was_a_rename() -> None:
+    version = Version(b"a", VersionKind.TOMBSTONE, File(3, 0, 0, b""), 3, is_moved=True)
+    assert parse_version(encode_version(version, 0)) == version

@@ -6,10 +6,12 @@ import random
 
 import pytest
 
+from fileserver.model.answers import Contents
 from fileserver.model.commands import ANY_VERSION, AddToCounter, Seal
 from fileserver.model.content.blobs import ZEROS
 from fileserver.model.content.contents import cached_bytes_of, is_loose
 from fileserver.model.versions import SMALL_FILES_SEALED_SINCE
+from fileserver.protocol.replies import encode_contents
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.store import Store
 from fileserver.store.tables.files.packing_limits import PackingLimits
@@ -99,3 +101,19 @@ def test_cached_content_is_joined_only_if_it_has_one_block() -> None:
         assert cached_bytes_of(rope) is None
     extent.blob.blocks = {}
     assert cached_bytes_of((extent,)) is None
+
+
+def test_a_cached_file_is_sent_in_one_piece() -> None:
+    store = new_store()
+    run(store, write(NAME, document()))
+    assert is_sealed_by_command(store)
+    assert encode_contents(Contents(store.lookup(NAME), 0)) == b"CONTENTS 1 2000 0\r\n%b\r\n" % document()
+
+
+def test_a_sweep_of_the_kept_versions_continues_after_a_row() -> None:
+    store = new_store()
+    run(store, keep(b"s/"), *(write(NAME, document()) for _ in range(4)))
+    index = store.kept.index
+    rest = [leaf.row(at) for leaf, start, end in index.ranges_after(NAME, 2) for at in range(start, end)]
+    assert rest == [*index.all_rows()][2:]
+    assert rest
