@@ -140,8 +140,10 @@ class Download(Loan):
         """End a watch and close the download, which keeps its connection. Return what was still on its way."""
         await self.send(Unwatch())
         items: list[Item] = []
-        while not isinstance(item := await self.receive(), Done):
+        item = await self.receive()
+        while not isinstance(item, Done):
             items.append(item)
+            item = await self.receive()
         self.close()
         return items
 
