@@ -80,7 +80,7 @@ class _Connection:
             async for _ in response.aiter_stream():
                 pass
         await response.aclose()
-        if response.status == 204 and _announces_body(response):  # That is illegal, and would spoil the next reply.
+        if response.status == 204 and _announces_body(response):  # Such a body would spoil the next reply.
             await self.http.aclose()
         self.used_at = trio.current_time()
 

@@ -146,7 +146,7 @@ class Recorder:
             return
         found = record.read()
         require_cluster(record.client, self._cluster_id)
-        if found is None and self._has_seen_record:  # Its removal ends the reason for a denial.
+        if found is None and self._has_seen_record:  # Removing the record ends the reason for a denial.
             self._refused_at = -math.inf
         self._has_seen_record = found is not None
         may_write = time.monotonic() >= self._refused_at + _REFUSED_SECONDS

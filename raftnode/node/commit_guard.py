@@ -30,7 +30,7 @@ class Conflict:
 
 
 class CommitGuard:
-    """See the module's docstring."""
+    """Withholds from Raft the messages that contradict a committed entry."""
 
     def __init__(self, raft: Raft, saved_commit: EntryId) -> None:
         """Begin with an entry that was committed before the start. It counts only if the log still has it."""
@@ -74,7 +74,7 @@ class CommitGuard:
         return False
 
     def _first_conflict(self, message: AppendEntries) -> int | None:
-        """Return the first committed index at which the message has another term than the log."""
+        """Return the first committed index at which the terms of the message and the log differ."""
         log = self._raft.log
         commit_index = self.commit_index
         if message.prev_log_index > commit_index:

@@ -100,7 +100,7 @@ def descendants(spared: Collection[int] = ()) -> dict[int, int]:
     """Return the process group of each descendant of this process, except for ``spared`` and their descendants."""
     children: defaultdict[int, dict[int, int]] = defaultdict(dict)
     for process in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        with suppress(OSError, ValueError), open(f"/proc/{process}/stat", "rb") as file:  # It may have just exited.
+        with suppress(OSError, ValueError), open(f"/proc/{process}/stat", "rb") as file:  # Processes come and go.
             _state, parent, group, *_ = file.read().rpartition(b")")[2].split()
             if process not in spared:
                 children[int(parent)][process] = int(group)

@@ -78,7 +78,7 @@ def _groups(paths: Sequence[bytes], whole: range) -> Iterator[tuple[Name | None,
 
 def _as_prefix(shared: bytes, paths: Sequence[bytes], group: range) -> Name | None:
     """Return a prefix of names that selects just a group, if the start that its paths share allows one."""
-    whole = stem_of(shared.decode(errors="ignore").encode())  # It can't end within a character or an escape.
+    whole = stem_of(shared.decode(errors="ignore").encode())  # A prefix can't split a character or an escape.
     neighbours = (*paths[max(group.start - 1, 0) : group.start], *paths[group.stop : group.stop + 1])
     return None if any(each.startswith(whole) for each in neighbours) else name_of(whole)
 

@@ -10,7 +10,7 @@ A bucket's settings can give all clients two weaker permissions (:mod:`fileserve
 a file's current version by name, and `LIST` for listing. Neither includes watches, the log or earlier versions.
 
 Tokens are stored as hashes (:mod:`fileserver.model.access.token_hashes`). S3's signatures can only be checked with the
-secret itself, so keys are stored as they are. Whoever has a key can act as its user, so a backup has them only on
+secret itself, so keys are stored as they are. A key grants all rights of its user, so a backup has them only on
 request, and `BACKUP` isn't enough for that.
 """
 

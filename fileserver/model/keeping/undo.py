@@ -112,6 +112,6 @@ class ListScope(NamedTuple):
     next: int = 0
     """The `ListChanges.first` of the next part; 0 if this is the last."""
     last: int = 0
-    """Its `ListChanges.last`."""
+    """The value for `ListChanges.last`."""
     known_since: Instant = BEGINNING
     """Unless it is `BEGINNING`, the list may lack earlier changes."""

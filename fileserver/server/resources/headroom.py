@@ -36,7 +36,7 @@ from raftnode.runtime import Runtime
 
 HEADROOM_KIND: Final = 57
 UNSAVED_BLOBS_MAX: Final = 512
-"""Their bytes are far below `BlobOptions.unsaved_bytes_max`, at which the log slows down."""
+"""The bytes of that many files are far below `BlobOptions.unsaved_bytes_max`, at which the log slows down."""
 _REPORT_LIFETIME_US: Final = 3_000_000
 _LOOSE_SHARE: Final = 3 / 4
 """Of ``content_memory_bytes``, which leaves some for the cache. And of the spare memory, which the store exceeds once
@@ -50,15 +50,15 @@ class Flag(IntFlag):
     """What a server says about itself."""
 
     CROWDED = 1
-    """Its small files take too much memory."""
+    """The server's small files take too much memory."""
     PRESSED = 2
-    """It is crowded, and would soon refuse changes if the store grew."""
+    """The server is crowded, and would soon refuse changes if the store grew."""
     REFUSES_KEPT_DELETES = 4
-    """It needs the rest of its memory to undo deletes."""
+    """The server needs the rest of its memory to undo deletes."""
     HAS_COLD_FILES = 8
-    """It leads, and has found small files to seal."""
+    """The server leads, and has found small files to seal."""
     SEALS = 16
-    """It has, and all disks have space for them."""
+    """The leader has found small files to seal, and all disks have space for them."""
 
 
 _NO_FLAGS: Final = Flag(0)
@@ -100,7 +100,7 @@ class Headroom:
     has_cold_files: bool = attrs.field(default=False, init=False)
     """The sweep sets this while it is sealing, or waiting to."""
     _flags: Flag = attrs.field(default=_NO_FLAGS, init=False)
-    """Those of all members together, at the last look."""
+    """The flags of all members together, at the last look."""
     _reports: dict[int, _Report] = attrs.field(factory=dict, init=False)
     _heard_us: dict[int, int] = attrs.field(factory=dict, init=False)
     _recent_deletes: RecentDeletes = attrs.field(factory=RecentDeletes, init=False)

@@ -94,7 +94,7 @@ def seal(command: Seal, state: State) -> None:
     if small:
         _replace(state, command.name, holder, sealed_small(small, blob_for))
         if isinstance(holder, File):
-            state.table.files.unpacked.arrivals += 1  # It saves little memory until the packer comes by.
+            state.table.files.unpacked.arrivals += 1  # Sealing saves little until the file is packed.
         return
     if _has_record(holder):
         head_bytes = reverse_deltas.head_bytes(holder.content)

@@ -121,7 +121,7 @@ class Forecast:
                 yield from run
 
     def _may_be_renamed_away(self, name, changes):
-        """Return whether only deletions count, and one of them may have been a rename, which is none."""
+        """Return whether only deletions count, and one of them may have been a rename, which doesn't count."""
         writes = {self._instant_before(it).version for each, it in self._log if each != name and it.what == "write"}
         deletions = filter(self._mistake.selects, changes) if self._mistake.only_deletes else ()
         return any(self._instant_before(each).version in writes for each in deletions)

@@ -226,7 +226,7 @@ def test_a_webhook_misses_no_upload(machine: ContainerMachine) -> None:
     assert machine.attempt(f"kubectl exec {WEBHOOK}-0 -- quintet-fs write uploads/a b").returncode == 2
     assert machine.attempt(f"kubectl exec {WEBHOOK}-0 -- quintet-fs read private/a").returncode == 2
 
-    # Its pod is gone during an upload.
+    # The webhook's pod is gone during an upload.
     run(f"kubectl scale statefulset {WEBHOOK} --replicas 0; kubectl wait --for=delete --timeout 5m pod/{WEBHOOK}-0")
     upload("meanwhile.jpg")
     run(f"kubectl scale statefulset {WEBHOOK} --replicas 1")

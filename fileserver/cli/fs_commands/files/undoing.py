@@ -69,7 +69,7 @@ Examples:
 )
 @click.option("--until", type=WHEN, help="The last change to take back, in the same forms.  [default: now]")
 @click.option("--by", metavar="USER", help="Only this user's changes; without users, those of this client name.")
-@click.option("--only-deletes", is_flag=True, help="Only deletions. A rename is none.")
+@click.option("--only-deletes", is_flag=True, help="Only deletions, not renames.")
 @click.option("--skip-changed", "skips_changed", is_flag=True, help="Report and skip files that are in the way.")
 @click.option("--skip-unknown", "skips_unknown", is_flag=True, help="Report and skip files whose past is unknown.")
 @with_patterns

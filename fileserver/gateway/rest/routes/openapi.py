@@ -351,7 +351,7 @@ _PARAMETERS: Final[Json] = {
     "since": _required("since", "The first change to take back: a version, a date, or an age like 2h.", _WHEN_OR_AGE),
     "until": _query("until", "The last change to take back; by default the latest.", _WHEN_OR_AGE),
     "by": _query("by", "Only the changes of this user, or on a cluster without users, of this client.", _USER_NAME),
-    "only_deletes": _query("only_deletes", "Only deletions. A rename is none.", _BOOLEAN),
+    "only_deletes": _query("only_deletes", "Only deletions, not renames.", _BOOLEAN),
     "listed_since": _query(
         "since",
         "The first change: a version, a date, or an age like 2h. With this, `until` or `by`, the list has what "

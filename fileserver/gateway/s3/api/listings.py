@@ -232,7 +232,7 @@ class Listing:
 
 def _description(file: File) -> str:
     """Return the elements that describe an object in a listing."""
-    etag = etag_of(file).replace('"', "&quot;")  # It has no other special characters.
+    etag = etag_of(file).replace('"', "&quot;")  # An ETag has no other special characters.
     checksums = checksums_of(file.attributes)
     checksum_fields = _checksum_fields(checksum_type(checksums), *checksums) if checksums else ""
     return (

@@ -42,7 +42,7 @@ class Likeness(Enum):
     SAME = auto()
     DIFFERENT = auto()
     UNREAD = auto()
-    """They differ at most in content that the server would have to read from disk."""
+    """The two states differ at most in content that the server would have to read from disk."""
 
 
 def find_earlier(state: State, name: Name, step: FileStep) -> Earlier | None:

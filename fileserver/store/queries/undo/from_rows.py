@@ -99,7 +99,7 @@ def step_of(state: State, replaced: Row | None, row: Row) -> FileStep:
 
 
 def file_in(state: State, row: Row) -> File | None:
-    """Return the file of a kept or current row. It is None if the file has been deleted during the search."""
+    """Return the file of a kept or current row, or None if the file has been deleted during the search."""
     return row.file() if row.flags & KEPT else state.table.get(row.name)
 
 
