@@ -17,7 +17,7 @@ def test_the_page_shows_the_real_output(page, fs, tmp_path, monkeypatch):
     Path("photos/cat.jpg").write_bytes(bytes(48_213))
     Path("photos/dog.jpg").write_bytes(bytes(51_877))
     (session,) = re.findall(r"(?s)```console\n(.*?)```", (DOCS / page).read_text())
-    steps = session.split("$ bin/fs ")[1:]
+    steps = session.split("$ quintet-fs ")[1:]
     assert steps
     for step in steps:
         command, _, expected = step.partition("\n")
