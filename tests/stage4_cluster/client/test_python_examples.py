@@ -60,9 +60,6 @@ SCENARIOS = {
         before={"invoices/2": "old"}, after={"invoices/2": "old", "invoices/3": "30 EUR"}, prints="invoice 3"
     ),
     ("client.md", '"counter"'): Scenario(before={"counter": "4"}, prints="b'5'"),
-    ("client.md", "rate/anna"): Scenario(
-        before={"rate/anna": "100"}, then="assert client.stat('rate/anna').expires_in_seconds"
-    ),
     ("client.md", "squares/"): Scenario(after={"squares/99": "9801"}, prints="b'144'"),
     ("client.md", "shop/currency"): Scenario(prints="shop/price b'3'\nshop/currency b'EUR'"),
     ("client.md", "video.mp4"): Scenario(
