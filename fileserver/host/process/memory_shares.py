@@ -44,7 +44,7 @@ class Share:
         return self.of(usable_bytes())
 
 
-# Bytes. The table in docs/sizing.md has a row for each of these.
+# Bytes. The table in docs/reference/limits.md has a row for each of these.
 
 CONTENT: Final = Share(2)
 """Content in memory and the cache: the default of ``content_memory_bytes``."""

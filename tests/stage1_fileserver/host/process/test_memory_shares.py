@@ -8,7 +8,7 @@ import pytest
 from fileserver.host.process import memory_shares
 from fileserver.host.process.memory_shares import GIB, MIB
 
-SIZING = Path(__file__).resolve().parents[4] / "docs/sizing.md"
+LIMITS = Path(__file__).resolve().parents[4] / "docs/reference/limits.md"
 
 
 def test_the_module_shows_the_sum_of_its_shares() -> None:
@@ -19,7 +19,7 @@ def test_the_module_shows_the_sum_of_its_shares() -> None:
 
 @pytest.mark.parametrize(("column", "memory_bytes"), [(3, 512 * MIB), (4, 2 * GIB), (5, 24 * GIB)])
 def test_the_manual_lists_every_share_and_their_sum(column: int, memory_bytes: int) -> None:
-    section = SIZING.read_text().split("### How memory is shared")[1].split("###")[0]
+    section = LIMITS.read_text().split("## How memory is shared")[1].split("###")[0]
     _, _, *rows = (line.split("|") for line in section.splitlines() if line.startswith("|"))
     limits = [
         *(times * share.of(memory_bytes) for share, times in memory_shares.BYTE_SHARES),
