@@ -246,7 +246,7 @@ def test_the_command_gets_the_environment_of_the_caller(
     assert found == given
 
 
-@pytest.mark.parametrize("wrapper", ["lock job sh -c", "get wrapped copy --exec"])
+@pytest.mark.parametrize("wrapper", ["lock job sh -c", "get wrapped copy --exec", "backup --into backups --then"])
 def test_a_command_keeps_ignored_signals_and_the_python_path(
     fs: Run, alone: Address, tmp_path: Path, wrapper: str
 ) -> None:
