@@ -5,6 +5,7 @@
 * ``transfer_limiter``, ``budget``, ``turns``: share the process's memory, open files and time between its clients
 * ``overload``: reports evictions and waiting transfers
 * ``guard``: refuses what pages of other sites have caused
+* ``perimeter``: keeps other machines out of a cluster without users
 * ``conditions``, ``content_types``: what both APIs need to serve a file
 
 Requests are parsed by :mod:`fileserver.host.http.parser`, which the server process uses too.

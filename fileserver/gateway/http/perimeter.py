@@ -12,7 +12,7 @@ from fileserver.config import Address
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.upstreams import Principal, Upstreams
 from fileserver.host.http.errors import Problem
-from fileserver.host.ports.perimeter import MemberMachines, is_private, is_proxied, is_stranger
+from fileserver.host.ports.perimeter import MemberMachines, is_external, is_private, is_proxied
 from fileserver.model.errors import Busy, Reason, Redirect
 from fileserver.model.queries import GetRights
 
@@ -64,10 +64,10 @@ class Perimeter:
 
 
 def as_shown_to(request: Request | None, error: Exception) -> Exception:
-    """Return an error without its cause if that is the cluster's state, and a stranger who hasn't signed in asks."""
+    """Hide an error's cause from an unauthenticated external client, if that cause is the cluster's state."""
     if request is None or not isinstance(error, NotAppliedError | OutcomeUnknownError) or not _describes_cluster(error):
         return error
-    if request.user() or not is_stranger(request.address, request.headers):
+    if request.user() or not is_external(request.address, request.headers):
         return error
     kind = NotAppliedError if isinstance(error, NotAppliedError) else OutcomeUnknownError
     return kind(Reason.UNAVAILABLE.text())

@@ -17,6 +17,7 @@ from fileserver.gateway.http.perimeter import Perimeter, as_shown_to
 from fileserver.gateway.rest import cors, idempotency, page_cookie, problems, request_rules, wrong_port
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
 from fileserver.gateway.rest.authentication import Authenticator, admit_change, principal_of
+from fileserver.gateway.rest.disclosure import INTERNAL_PATHS, MONITORING_PATHS, Disclosure
 from fileserver.gateway.rest.lock_saved_places import SavedPlaces
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
@@ -41,7 +42,6 @@ from fileserver.gateway.rest.routes import (
 )
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, PageFiles
-from fileserver.gateway.rest.strangers import INTERNAL_PATHS, MONITORING_PATHS, Strangers
 from fileserver.gateway.rest.transaction_steps import body_limit
 from fileserver.gateway.s3.signatures import has_s3_signature
 from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
@@ -89,7 +89,7 @@ class RestApi:
         self._guard: Final = guard
         self._probe: Final = probe
         self._perimeter: Final = perimeter or Perimeter(upstreams, lambda: True, is_open=False)
-        self._strangers: Final = Strangers(upstreams, self._perimeter)
+        self._disclosure: Final = Disclosure(upstreams, self._perimeter)
         self._s3_address: Final = config.server(server_id).s3
         self._authenticator: Final = Authenticator(upstreams)
         page = PageFiles()
@@ -185,7 +185,7 @@ class RestApi:
         if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
             return self._finished(await self._answer_probe(request, path), request)
         if path in INTERNAL_PATHS:
-            await self._strangers.check(request)
+            await self._disclosure.check(request)
         if self._perimeter.may_refuse(request) and path not in MONITORING_PATHS:
             await self._perimeter.admit(request)
         return self._finished(await self._route(request, path), request)
@@ -196,9 +196,9 @@ class RestApi:
 
     async def _answer_probe(self, request: Request, path: str) -> Response:
         if path in INTERNAL_PATHS and request.method != "OPTIONS":
-            await self._strangers.check(request)
+            await self._disclosure.check(request)
         response = await self._probe(request)
-        return await self._strangers.shown(request, response) if path in probes.READINESS_PATHS else response
+        return await self._disclosure.shown(request, response) if path in probes.READINESS_PATHS else response
 
     async def _route(self, request: Request, path: str) -> Response:
         method = request.method
@@ -240,7 +240,7 @@ class RestApi:
             raise
 
     async def _describe(self, request: Request, _upstream: Upstream) -> Response:
-        if await self._strangers.may_see_details(request):
+        if await self._disclosure.may_see_details(request):
             return json_response(DESCRIPTION, "no-cache")
         return json_response(DESCRIPTION | {"info": DESCRIPTION["info"] | {"version": "undisclosed"}}, "no-cache")
 

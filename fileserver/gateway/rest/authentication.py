@@ -134,7 +134,7 @@ def _unauthorized(request: Request, detail: str) -> Problem:
 
 
 def sign_in_needed(request: Request) -> Problem:
-    """Return the problem of a stranger who asks for the cluster's details."""
+    """Return the refusal for an unauthenticated external client that asks for the cluster's details."""
     if principal_of(request).sign_in:
         return _unauthorized(request, _WRONG_TOKEN)
     return _unauthorized(request, f"through a proxy or from a public address, this is only for users; {_HOW}")

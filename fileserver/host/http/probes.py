@@ -16,7 +16,8 @@ The S3 port answers MinIO's probes: ``/minio/health/live`` like ``/livez``, and 
 ``cluster/read`` like ``/readyz``. Reads need a majority, as changes do. ``cluster?maintenance=true`` asks whether the
 server can be stopped, and gets 412 if the other connected voters are no majority.
 
-Strangers (:mod:`fileserver.host.ports.perimeter`) get `only_readiness`, and neither the status nor the metrics.
+Unless they sign in, external clients (:mod:`fileserver.host.ports.perimeter`) get `only_readiness`, and neither the
+status nor the metrics.
 
 This module uses no networking library, since both the server and the gateway import it.
 """
@@ -104,8 +105,8 @@ def only_readiness(response: Response) -> Response:
     return text_response(response.status, texts.get(response.status, "not ready\n"), response.headers)
 
 
-def respond_to_stranger(method: bytes, raw_path: bytes, status: Status) -> Response:
-    """Return the response to a stranger while there is no gateway, without which nobody can sign in."""
+def respond_to_external(method: bytes, raw_path: bytes, status: Status) -> Response:
+    """Answer an external client while the gateway is down, when nobody can sign in."""
     if method == b"OPTIONS" or unquote_to_bytes(raw_path).decode("latin-1") in READINESS_PATHS:
         response = respond(method, raw_path, status, str)
         return response if method == b"OPTIONS" else only_readiness(response)

@@ -1,8 +1,8 @@
 """Where a client comes from, for two rules that the server and its gateway both enforce.
 
 - A cluster without users serves only its own machine and those of its members, unless it was opened.
-- A *stranger*, whose request has come through a proxy or from a public address, learns nothing about the cluster
-  without signing in.
+- An *external* client, whose request has come through a proxy or from a public address, learns nothing about the
+  cluster without signing in.
 
 Proxy headers can only take privileges away, so it doesn't matter that any client can send them.
 """
@@ -43,7 +43,7 @@ def is_proxied(headers: Mapping[str, str]) -> bool:
     return "forwarded" in headers or "via" in headers or "x-forwarded-" in " ".join(headers)
 
 
-def is_stranger(address: str, headers: Mapping[str, str]) -> bool:
+def is_external(address: str, headers: Mapping[str, str]) -> bool:
     """Return whether a request may come from the internet. A client without an address has disconnected already."""
     return is_proxied(headers) or (bool(address) and not is_private(address))
 
@@ -60,7 +60,7 @@ def is_remote(client: socket.socket | TlsSocket) -> bool:
         peer = client.getpeername()
         if not isinstance(peer, tuple) or peer[0] == client.getsockname()[0]:
             return False
-    except OSError:  # It has disconnected, but its requests can still be read.
+    except OSError:  # The client has disconnected, but its requests can still be read.
         return True
     ip = _parse(peer[0])
     return ip is None or not ip.is_loopback

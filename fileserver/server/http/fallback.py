@@ -24,7 +24,7 @@ from fileserver.host.http.parser import RequestParser
 from fileserver.host.http.probes import response_for, text_response
 from fileserver.host.http.responses import Response, head_of
 from fileserver.host.ports.listeners import address_of, other_machine
-from fileserver.host.ports.perimeter import is_stranger
+from fileserver.host.ports.perimeter import is_external
 from fileserver.host.ports.tls_acceptor import TlsPort
 from raftnode.containment import contained
 from raftnode.network.sockets.connection_limiter import ConnectionLimiter
@@ -51,12 +51,12 @@ async def serve_http(
     tls: TlsPort | None = None,
     limits: ConnectionLimits | None = None,
     limiter: ConnectionLimiter | None = None,
-    answer_stranger: Answer | None = None,
+    answer_external: Answer | None = None,
 ) -> None:
     """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open.
 
-    Connections outlast the call, so all calls for one port have to share their ``limiter``. Strangers get
-    ``answer_stranger`` if it is given.
+    Connections outlast the call, so all calls for one port have to share their ``limiter``. External clients get
+    ``answer_external`` if it is given.
     """
     limiter = limiter or new_limiter()
     limits = limits or ConnectionLimits()
@@ -70,8 +70,8 @@ async def serve_http(
         def respond(request: Head) -> Response:
             if is_refused:
                 return too_many
-            if answer_stranger is not None and is_stranger(source, request.headers):
-                return answer_stranger(request)
+            if answer_external is not None and is_external(source, request.headers):
+                return answer_external(request)
             return answer(request)
 
         limits.add(address)

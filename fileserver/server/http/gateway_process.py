@@ -304,15 +304,15 @@ class GatewayProcess:
         async with trio.open_nursery() as nursery:
             vague = Reason.UNAVAILABLE.text()
             answers = {
-                "http": (partial(self._answer_alone, why), partial(self._answer_alone, vague, is_stranger=True)),
+                "http": (partial(self._answer_alone, why), partial(self._answer_alone, vague, is_external=True)),
                 "s3": (partial(_s3_unavailable, why), partial(_s3_unavailable, vague)),
             }
-            for port, (answer, answer_stranger) in answers.items():
+            for port, (answer, answer_external) in answers.items():
                 if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
                     tls = self._encryption.ports.get(port)
                     limiter = self._limiters[port]
                     nursery.start_soon(
-                        serve_http, listeners, answer, connections, tls, self._limits, limiter, answer_stranger
+                        serve_http, listeners, answer, connections, tls, self._limits, limiter, answer_external
                     )
             yield
             nursery.cancel_scope.cancel()
@@ -368,7 +368,7 @@ class GatewayProcess:
                     client.close()
         return received
 
-    def _answer_alone(self, why: str, request: Head, *, is_stranger: bool = False) -> Response:
+    def _answer_alone(self, why: str, request: Head, *, is_external: bool = False) -> Response:
         """Answer a request without the gateway."""
         method = request.method
         path = request.raw_path.decode("latin-1")
@@ -380,8 +380,8 @@ class GatewayProcess:
         if event_streams.is_event_source(method, path, headers):
             body = event_streams.retry_later(probes.RETRY_SECONDS, why)
             return Response(HTTPStatus.OK, {"Content-Type": event_streams.CONTENT_TYPE}, body)
-        if is_stranger:
-            return probes.respond_to_stranger(method.encode(), request.raw_path, self._status)
+        if is_external:
+            return probes.respond_to_external(method.encode(), request.raw_path, self._status)
         return probes.respond(method.encode(), request.raw_path, self._status, self._metrics, why)
 
 

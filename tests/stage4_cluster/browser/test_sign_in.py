@@ -153,8 +153,8 @@ def other_program(port: int) -> Iterator[list[tuple[str, Message]]]:
 def test_a_failover_on_the_internet_signs_in_only_to_the_cluster(
     cluster: ProcessCluster, visit: Visit, token: str
 ) -> None:
-    as_stranger = {"X-Forwarded-For": "203.0.113.7"}
-    page = visit("#/file/conf/app", expected=("Failed to load resource", "ERR_"), extra_http_headers=as_stranger)
+    through_proxy = {"X-Forwarded-For": "203.0.113.7"}
+    page = visit("#/file/conf/app", expected=("Failed to load resource", "ERR_"), extra_http_headers=through_proxy)
     sign_in(page, "anna", token)
     expect(page.locator("#connection")).to_have_text("Connected to server 1")
     guess = page.request.get(f"http://127.0.0.1:{cluster.port(3) + 100}/status?id_ends_with=00000000")

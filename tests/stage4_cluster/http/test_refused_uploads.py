@@ -79,7 +79,7 @@ def test_the_request_after_a_refused_upload(configuration, proxied, headers):
         assert following.data == b"kept", size_bytes
 
 
-def test_the_proxy_marks_its_clients_as_strangers(configuration, proxied):
+def test_the_proxy_marks_its_clients_as_external(configuration, proxied):
     pool, _ = proxied
     if configuration.startswith("s3"):
         assert pool.urlopen("GET", "/minio/health/cluster?maintenance=true").data == b"this server is needed\n"

@@ -171,7 +171,7 @@ def serve_with_users(directory: Path) -> None:
         assert http_from(PRIVATE, "/metrics")[0] == 200
 
 
-def test_strangers_learn_only_whether_a_server_is_ready(tmp_path: Path) -> None:
+def test_external_clients_learn_only_whether_a_server_is_ready(tmp_path: Path) -> None:
     in_own_network(serve_with_users, tmp_path)
 
 

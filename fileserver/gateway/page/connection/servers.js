@@ -8,7 +8,7 @@
 import { sentence } from "../parts/format.js";
 
 const PROBE_TIMEOUT_MS = 3000;
-/** As in `strangers.py`. */
+/** As in `disclosure.py`. */
 const ID_END_DIGITS = 8;
 const SEARCH_AGAIN_MS = 1000;
 const EDIT_PAUSE_MS = 300;

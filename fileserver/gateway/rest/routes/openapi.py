@@ -464,7 +464,7 @@ def _transfer(summary: str, *headers: str) -> Json:
 
 
 def _probe(summary: str, content: Json, *errors: str) -> Json:
-    no = {"description": "No; the text says why, except to strangers.", "content": _PLAIN}
+    no = {"description": "No. Users and private networks are told why.", "content": _PLAIN}
     refusals = {code: {"$ref": f"#/components/responses/{code}"} for code in (*errors, "403")}
     responses = {"200": _ok("Yes.", content), **refusals, "503": no}
     return {"summary": summary, "responses": responses}

@@ -14,7 +14,7 @@ import attrs
 
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.host.http.probes import METRICS_TYPE, Metrics, only_readiness, respond_as_minio, text_response
-from fileserver.host.ports.perimeter import is_stranger
+from fileserver.host.ports.perimeter import is_external
 from fileserver.model.health.status import ServerStatus
 
 ANSWER_SECONDS: Final = 2.0
@@ -57,7 +57,7 @@ class Probes:
         if response.status == HTTPStatus.OK:
             status = ServerStatus.parse(json.loads(cast("bytes", response.body)))
             response = respond_as_minio(request.raw_path, request.raw_query, status)
-        if response.body and is_stranger(request.address, request.headers):
+        if response.body and is_external(request.address, request.headers):
             return only_readiness(response)
         return response
 

@@ -16,7 +16,7 @@ from fileserver.gateway.rest.authentication import principal_of, sign_in_needed
 from fileserver.gateway.rest.problems import DetailedProblem
 from fileserver.gateway.upstreams import Upstreams
 from fileserver.host.http.probes import only_readiness
-from fileserver.host.ports.perimeter import is_stranger
+from fileserver.host.ports.perimeter import is_external
 from fileserver.model.answers import Status
 from fileserver.model.queries import GetRights
 
@@ -28,15 +28,15 @@ _match_id_end: Final = re.compile(rb"id_ends_with=([0-9a-f]{8})").fullmatch
 
 
 @attrs.frozen
-class Strangers:
-    """Keeps the cluster's details from strangers who haven't signed in."""
+class Disclosure:
+    """Keeps the cluster's details from external clients that haven't signed in."""
 
     _upstreams: Upstreams
     _perimeter: Perimeter
 
     async def check(self, request: Request) -> None:
         """Raise Problem unless the sender may see one of `INTERNAL_PATHS`. Raises ClientError."""
-        if not is_stranger(request.address, request.headers):
+        if not is_external(request.address, request.headers):
             return
         if self._perimeter.may_refuse(request):
             await self._perimeter.admit(request)
@@ -59,7 +59,7 @@ class Strangers:
 
     async def may_see_details(self, request: Request) -> bool:
         """Return whether a response that everybody gets may have details. Without credentials, this never waits."""
-        if not is_stranger(request.address, request.headers):
+        if not is_external(request.address, request.headers):
             return True
         if self._perimeter.has_users():
             with suppress(ClientError):
