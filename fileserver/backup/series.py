@@ -60,7 +60,7 @@ class Saved:
     is_latest_stale: bool
     """Whether there was a ``latest``, and it couldn't be moved to this backup."""
     awaits_restore: bool
-    """Whether it is of an empty cluster that has replaced the one in ``latest``."""
+    """Whether the backup is of an empty cluster that has replaced the one in ``latest``."""
 
 
 class _Member(NamedTuple):
@@ -204,7 +204,7 @@ class Series:
         return max(newer, key=lambda it: it.summary.version).path if newer else None
 
     def of_other_cluster(self, summary: Summary) -> Path | None:
-        """Return the last backup that may be of another cluster than the described one. This needs no lock."""
+        """Return the last backup that may not belong to the described cluster. This needs no lock."""
         others = _of_other_clusters(self._members(), summary.cluster, summary.version)
         return next((it.path for it in others if it.summary != summary), None)
 

@@ -69,7 +69,7 @@ _KIND_MEMBERS: Final = {
 _FATE_KEYS: Final = tuple(field.name for field in FATE_FIELDS)
 _LITERALS: Final = {None: "null", False: "false", True: "true"}
 _PLAIN_KEYS: Final = 7
-"""How many keys each file's description has. Only those with more can have an origin or a fate."""
+"""How many keys each file's description has. An origin or a fate adds further keys."""
 _PERCENT: Final = ord("%")
 _decode_json: Final = json.JSONDecoder().decode
 

@@ -24,7 +24,7 @@ class Relay:
 
     @property
     def is_for_status(self) -> bool:
-        """Whether it asks for a status, which needs no permission."""
+        """Whether the request is for a status, which needs no permission."""
         return self.request.strip() in (b"status", b"status-disk")
 
 

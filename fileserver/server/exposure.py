@@ -47,4 +47,4 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
         return None
     if not has_users:
         return f"other machines are refused, since there are no users: {'; '.join(fixes)}; or serve anybody with --open"
-    return f"anybody on the network can read what is sent: {fixes[0]}; or say that it is meant to be so with --open"
+    return f"anybody on the network can read what is sent: {fixes[0]}; or accept that with --open"

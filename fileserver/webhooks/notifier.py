@@ -31,7 +31,7 @@ _BODIES_MAX: Final = 1000
 _CLUSTER_PAUSE_SECONDS: Final = 0.5
 _REMINDER_SECONDS: Final = 60.0
 _LOGGED_EVENTS_MAX: Final = 100
-"""Of how many waiting events the log tells at a time, besides the oldest."""
+"""How many waiting events are logged at a time, besides the oldest."""
 _STOP_SECONDS: Final = 2.0
 """How long a stop waits for the replies to POSTs, so that the next start needn't repeat them."""
 
@@ -217,7 +217,7 @@ class Notifier:
             nursery.start_soon(self._post, event, body)
 
     async def _next_event(self) -> Event | None:
-        """Return an event to post. If there is none, or no room for it, wait until that may have changed."""
+        """Return an event to post. Without one, or without a free connection, wait until that may have changed."""
         self._has_work = trio.Event()
         deadline = math.inf
         if self._posting < self._parallel:

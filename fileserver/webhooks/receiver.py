@@ -54,7 +54,7 @@ class _Stream(httpcore.AsyncNetworkStream):
         return await self._inner.read(max_bytes)
 
     async def aclose(self) -> None:
-        self._socket.close()  # Saying goodbye in TLS could take for ever.
+        self._socket.close()  # A TLS shutdown could hang.
 
     def get_extra_info(self, info: str) -> Any:
         return self._inner.get_extra_info(info)

@@ -57,7 +57,7 @@ def has_inherited_files(client: Client, prefix: Name) -> bool:
 
 
 def require_cluster(client: Client, cluster_id: str | None) -> None:
-    """Raise WrongCluster if the client's last reply came from another cluster. A server that runs alone has no id."""
+    """Raise WrongCluster if the client's last reply came from another cluster. An in-memory server has no id."""
     found = client.session.servers.cluster_id
     if found not in (None, cluster_id or ""):
         raise WrongCluster(f"the position belongs to the cluster {cluster_id}, but this one is {found}")

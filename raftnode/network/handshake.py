@@ -207,7 +207,7 @@ def refusal_reason(theirs: Hello, ours: Hello, expected: Collection[int]) -> str
 def answer_to(theirs: Hello, ours: Hello, refusal: str | None) -> Hello:
     """Return the answer to a hello."""
     if refusal is not None and refusal_reason(theirs, ours, {theirs.server_id}) is not None:
-        # It isn't about the members. A refused server mustn't conclude from later ones that it has been removed.
+        # The refusal isn't about the members. A newer list of them would make the peer conclude that it was removed.
         return turn_away(theirs, ours, refusal)
     return attrs.evolve(ours, refusal=refusal or "")
 

@@ -446,7 +446,7 @@ class Transport:
             return False
         elif theirs.is_guess:
             return True
-        else:  # It doesn't say which of this cluster's servers was recovered.
+        else:  # The hello doesn't say which of this cluster's servers was recovered.
             origin = theirs.server_id
         if origin == ours.server_id:
             return True

@@ -81,7 +81,7 @@ clusterDomain: cluster.local
 nameOverride: ""
 fullnameOverride: ""
 
-# These apply to the webhooks' pods too.
+# The following values apply to the webhooks' pods too.
 podAnnotations: {}
 podLabels: {}
 # On OpenShift, which assigns the ids, the chart leaves out runAsUser, runAsGroup and fsGroup.

@@ -31,7 +31,7 @@ _LEASE_SECONDS_MAX: Final = 86_400
 
 
 class _Wrapper(click.Command):
-    """Its options may come before and after NAME, but everything from COMMAND on belongs to that command."""
+    """Takes options before and after NAME, but leaves everything from COMMAND on to that command."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Put ``--`` before COMMAND unless it is there; see click."""

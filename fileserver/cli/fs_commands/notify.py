@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 SAVE_SECONDS = 1.0
 _LAST_REPORT_SECONDS: Final = 3.0
 _PARALLEL_MAX: Final = 200
-"""Each takes a connection, and macOS allows a process only 256 by default."""
+"""Each delivery takes a connection, and macOS allows a process only 256 by default."""
 
 
 class _Position(click.ParamType[int | str]):

@@ -111,7 +111,7 @@ def describe_beginning(known_since: Instant) -> str:
 
 
 async def _from_previous_release(session: AnySession, query: ListChanges) -> Part:
-    """List what the history has. Its ages are rounded down, so each date is the earliest that the change can have."""
+    """List what the history has. Ages are rounded down, so each change gets its earliest possible date."""
     status = status_in(await session.call(GetStatus()))
     now_us = int(datetime.fromisoformat(status.date or _NO_DATE).timestamp() * MICROSECONDS)
     oldest = await truncated_at(session, query.name)

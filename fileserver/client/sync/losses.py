@@ -19,7 +19,7 @@ from fileserver.model.names import name_of
 
 
 class ClusterReplacedError(BadRequestError):
-    """The addresses lead to another cluster than at the start."""
+    """The addresses now lead to a different cluster."""
 
 
 class Losses:
@@ -32,7 +32,7 @@ class Losses:
         self._previous: dict[bytes, RemoteFile] = {}
 
     async def check_cluster(self) -> None:
-        """Raise ClusterReplacedError if the latest listing may be from another cluster than the first."""
+        """Raise ClusterReplacedError if the cluster may have been replaced since the first listing."""
         client = self._transfer.client
         found = ServerStatus.parse(await client.status()).cluster_id
         client.first_cluster_id = client.first_cluster_id or found

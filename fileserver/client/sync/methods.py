@@ -76,7 +76,7 @@ class Job:
         try:
             return await self._get(path, local, at)
         except NoSuchFileError:
-            if type(path) is str:  # It may have been meant as a name.
+            if type(path) is str:  # The caller may have meant a name.
                 refuse_escapes(path)
             raise
 

@@ -67,7 +67,7 @@ class UndoPlan:
     databases: set[Name] = attrs.Factory(set)
     """The SQLite databases whose companion files are affected."""
     lost: list[Name] = attrs.Factory(list)
-    """Those of `unkept` whose content doesn't fit into the history either, so that it can't be brought back."""
+    """The `unkept` files whose content doesn't fit into the history either, so that it can't be brought back."""
     wider_folder: Name | None = None
     """If files are in the way because they were moved in from outside: the folder that also has their old names."""
     left_expiring: list[Name] = attrs.Factory(list)

@@ -53,7 +53,7 @@ UNSAVED_CONTENT: Final = Share(16, at_most=64 * MIB)
 UNPACKED_FILES: Final = Share(8)
 """The records of files that are being changed."""
 IDEMPOTENCY_KEYS: Final = Share(4)
-"""Nobody can delete them, so they must not crowd out the files."""
+"""Nobody can delete the keys, so they must not crowd out the files."""
 STAGING: Final = Share(12, at_most=256 * MIB)
 """Content that isn't part of a file yet."""
 UNREAD_REPLIES: Final = Share(8, at_most=256 * MIB)
@@ -78,11 +78,11 @@ BYTE_SHARES: Final = (
     (GATEWAY_STREAMS, 1),
 )
 
-# Counts: one for each so many bytes. That is more than each one takes, so they aren't part of the sum. The limit on
+# Counts, as one per divisor. The divisor exceeds an item's memory, so the counts aren't part of the sum. The limit on
 # open files lowers some of them.
 
 PRE_AUTH_CONNECTIONS: Final = Share(512 * KIB, at_least=1024)
-"""Each takes about a fifth of this if its client fills every buffer."""
+"""Each connection takes about a fifth of this if its client fills every buffer."""
 UNCROWDED_CONNECTIONS: Final = Share(2 * MIB)
 UPLOADS: Final = Share(8 * MIB, at_least=16)
 IDLE_HTTP_CONNECTIONS: Final = Share(256 * KIB, at_most=4096)

@@ -50,7 +50,7 @@ class _Run(NamedTuple):
 
     @property
     def read_bytes(self) -> int:
-        """How much has to be read for it."""
+        """How much has to be read from disk for the extent."""
         return 0 if self.extent is None else bytes_to_read(self.extent)
 
 

@@ -1,4 +1,4 @@
-"""Which servers have applied another log than this one, or have another state at the same log index. Pure.
+"""Finds the servers that have applied a different log, or have a different state at the same log index. Pure.
 
 The checksum of the log is the same in every release, so a server is outvoted if a majority shares another one. The hash
 of the state also covers bookkeeping, and may change with the code. It is only compared between equal builds, and never

@@ -33,7 +33,7 @@ from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 
 DIRECTORY_NAME: Final = "content"
 WRITTEN_TOGETHER_MAX: Final = 8
-"""Each takes one of the few file descriptors that clients can't use up."""
+"""Each blob takes one of the few file descriptors that clients can't use up."""
 _TEMPORARY_NAMES: Final = ("next.tmp", *(f"next-{number}.tmp" for number in range(1, WRITTEN_TOGETHER_MAX)))
 _SCRUB_SCHEDULE_NAME: Final = "scrub"
 

@@ -45,7 +45,7 @@ class FilesDiffer(StorageError):
 
 
 class Outvoted(StorageError):
-    """The server has applied another log than most servers."""
+    """The server's log differs from that of most servers."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(

@@ -6,9 +6,9 @@ The server listens on these ports but doesn't accept. The first connection makes
 The two processes talk over a pair of Unix sockets:
 
 1. The gateway sends an empty line when it is ready.
-2. The server sends the listening sockets, the shared memory with the generation of the rules
-   (:mod:`fileserver.gateway.s3.bucket_rules`), others that say whether all disks are declared encrypted and whether
-   there are users, and a line with the configuration.
+2. The server sends the listening sockets, four numbers in shared memory, and a line with the configuration. The numbers
+   are the generation of the rules (:mod:`fileserver.gateway.s3.bucket_rules`), whether all disks are declared
+   encrypted, the generation of the permissions, and whether there are users.
 3. The gateway sends an empty line every half second, and a line for each probe, which the server answers
    with one line. So probes always say how the server itself is.
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the

@@ -39,8 +39,8 @@ UNSAVED_BLOBS_MAX: Final = 512
 """The bytes of that many files are far below `BlobOptions.unsaved_bytes_max`, at which the log slows down."""
 _REPORT_LIFETIME_US: Final = 3_000_000
 _LOOSE_SHARE: Final = 3 / 4
-"""Of ``content_memory_bytes``, which leaves some for the cache. And of the spare memory, which the store exceeds once
-it has taken 43% of what it could."""
+"""The share of ``content_memory_bytes`` for small files, which leaves some for the cache. Also the limit for the ratio
+of the store to the spare memory, which is reached once the store has taken 43% of what it could."""
 _STORE_BYTES_MIN: Final = 48 << 20
 """A smaller store isn't why memory is short."""
 _REPORT: Final = Struct("<BQQQ")

@@ -111,7 +111,7 @@ class Changes:
 
     _kept_changes: ClassVar[type[KeptChanges]] = KeptChanges
     command: Command
-    """The one that is being executed."""
+    """The command that is being executed."""
 
     def __init__(
         self,

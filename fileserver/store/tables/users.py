@@ -131,7 +131,7 @@ class UserTable:
         return [name.decode(errors="replace") for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
 
     def oldest_backup_token_us(self) -> int:
-        """Return since when a backup user has had its token; 0 if there is none, or no date is known."""
+        """Return since when a backup user has had its token; 0 without such a user or a known date."""
         dates = (self.by_name[name].token_set_us for name in self._backup_users)
         return min(filter(None, dates), default=0)
 

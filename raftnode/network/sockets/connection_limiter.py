@@ -15,7 +15,7 @@ import trio
 
 @attrs.define(slots=True, eq=False)
 class ConnectionLimiter:
-    """See the module's docstring."""
+    """The slots of one port."""
 
     count_max: int
     guaranteed_seconds: float = 0.0

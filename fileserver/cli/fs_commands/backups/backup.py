@@ -191,7 +191,7 @@ def follow(cluster: ClusterAccess) -> None:
 def _back_up_into(
     cluster: ClusterAccess, directory: Path, keep: int | None, then: str | None, query: queries.Dump, *, as_json: bool
 ) -> None:
-    """The directory stays locked while the command runs, so no other job removes the backup or moves ``latest``."""
+    """Back up into a directory, which stays locked during ``then`` so that no other job prunes or moves ``latest``."""
     _choose_credentials(cluster)
     bar = Bar("saving")
     failure = ""

@@ -169,7 +169,7 @@ export class Login extends EventTarget {
     if (this.#hasEnded || JSON.stringify(stored) === JSON.stringify(this.#own)) return;
     const previous = this.#own?.user ?? this.#browsersUser;
     if (stored === null) return this.#dropDraftsAndEnd();
-    // That tab has dropped the previous user's drafts, so any that are stored now are the new user's.
+    // The other tab has dropped the previous user's drafts, so any that are stored now are the new user's.
     if (previous !== null && previous !== stored.user) return this.#end();
     this.#own = stored;
     this.revision += 1;

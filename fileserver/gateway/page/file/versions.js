@@ -107,7 +107,7 @@ export class Versions {
 
   #choose(version) {
     if (version !== this.#chosen) {
-      fill(this.#detail); // Its button would restore the version chosen before.
+      fill(this.#detail); // The old button would revert to the version chosen before.
       this.#other = null;
     }
     this.#chosen = version;

@@ -345,7 +345,7 @@ export class FilesView {
     const { settings } = this.#bucketBar;
     if (this.#folder === "" || this.#listing.hasMarker || !this.#page.rights.mayRead(this.#folder)) return false;
     if (!isBucket(this.#folder)) return true;
-    return settings.isAnswered ? !settings.covers(this.#folder) : null; // Its versions may be left.
+    return settings.isAnswered ? !settings.covers(this.#folder) : null; // The bucket may still have versions.
   }
 
   /** Return the entries of the folder. The top level also has the buckets of which only versions are left. */
@@ -467,7 +467,7 @@ export class FilesView {
   }
 }
 
-/** Return what the address of a bucket or folder shows if there is none. */
+/** Return what the address of a bucket or folder shows if that doesn't exist. */
 function missingFolder(folder, mayAdd) {
   const creation = isBucket(folder) ? "Adding a file creates it, but doesn't turn on versioning." : "Adding a file creates it.";
   return [

@@ -28,7 +28,7 @@ _GET: Final = _Needs("GetObject", "GetObjectVersion")
 _PUT: Final = _Needs("PutObject")
 ACTIONS: Final = {
     "GET service": _Needs("ListAllMyBuckets"),
-    "PUT bucket": _Needs(None),  # It creates nothing, but says whether the bucket exists.
+    "PUT bucket": _Needs(None),  # The request creates nothing, but says whether the bucket exists.
     "HEAD bucket": _Needs("ListBucket"),
     "GET bucket": _Needs("ListBucket", has_prefix=True),
     "GET bucket versions": _Needs("ListBucketVersions", has_prefix=True),

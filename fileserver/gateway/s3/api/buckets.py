@@ -201,7 +201,7 @@ def _check_name(bucket: str) -> None:
 
 
 async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_object_lock: bool) -> Creation:
-    """Give the target's bucket its first settings and its marker. It isn't new if it has a marker already."""
+    """Give the target's bucket its first settings and its marker. A bucket that has a marker isn't new."""
     removed = await _prepare_settings(call, stored_tags, ownership)
     if removed:  # Most S3 clients show nothing of a successful response.
         _log.warning("the new bucket %s doesn't inherit %s of an earlier one", call.target.bucket, removed)

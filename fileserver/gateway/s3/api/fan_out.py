@@ -1,4 +1,4 @@
-"""Does the same for many items of one request, in bounded memory.
+"""Processes the many items of one request, in bounded memory.
 
 The gateway's limits count a request once, so it must not start a task for each key that it names or finds.
 """
@@ -13,7 +13,7 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 TASKS_MAX: Final = 64
-"""This many fill one batch to the server, so they still share a round trip and a flush."""
+"""This many tasks fill one batch to the server, so they still share a round trip and a flush."""
 
 
 async def for_each(work: Callable[[Item], Awaitable[Result]], items: Sequence[Item]) -> list[Result]:
