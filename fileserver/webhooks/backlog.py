@@ -183,7 +183,8 @@ class Backlog:
     def postpone(self, event: Event, now: float) -> None:
         """Note that posting an event has failed. Its queue waits, but it occupies no connection."""
         previous_seconds = self._pauses.get(event.version, _FIRST_PAUSE_SECONDS / 2)
-        pause_seconds = self._pauses[event.version] = min(2 * previous_seconds, _PAUSE_SECONDS_MAX)
+        pause_seconds = min(2 * previous_seconds, _PAUSE_SECONDS_MAX)
+        self._pauses[event.version] = pause_seconds
         heapq.heappush(self._pausing, (now + pause_seconds, event))
 
     def _queue_of(self, event: Event) -> Name:

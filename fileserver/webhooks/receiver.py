@@ -170,7 +170,8 @@ def _root_cause(error: BaseException) -> BaseException:
 
 
 def _explain(error: Exception, *, is_https: bool) -> str:
-    match cause := _root_cause(error):
+    cause = _root_cause(error)
+    match cause:
         case ssl.SSLCertVerificationError():
             return f"its certificate isn't trusted ({cause.verify_message}): check --to-ca"
         case ssl.SSLError(reason="TLSV13_ALERT_CERTIFICATE_REQUIRED"):

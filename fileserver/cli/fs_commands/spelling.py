@@ -62,7 +62,8 @@ def find_name(client: Client, argument: str, *, changes: bool = False, exists: _
     unescaped = _INVISIBLE.sub(lambda escape: chr(int("".join(escape.groups("")), 16)), argument)
     if unescaped != argument and not exists(client, name):
         with suppress(BadRequestError):
-            if exists(client, meant := encode_any_name(unescaped)):
+            meant = encode_any_name(unescaped)
+            if exists(client, meant):
                 return meant
     return name
 

@@ -69,7 +69,8 @@ async def check_source(source: Side, targets: Mapping[bytes, bytes]) -> None:
             return journal in targets
         return targets.get(journal) != targets[database] + journal.removeprefix(database)
 
-    for journal, head in sorted((await source.read_heads([*filter(is_separated, source.journals)])).items()):
+    separated = await source.read_heads([*filter(is_separated, source.journals)])
+    for journal, head in sorted(separated.items()):
         database = database_of(journal)
         heads = await source.read_heads(files_of(database)) if head else {}
         if database in heads and any(map(has_magic_number, heads.values())):
@@ -97,7 +98,8 @@ async def check_target(
 
     arriving = journals_among(origins)
     suspects = [each for each in {*target.journals, *arriving} if is_touched(each) != is_touched(database_of(each))]
-    for journal in sorted(arriving.intersection(suspects).union(await target.read_heads(suspects))):
+    present = await target.read_heads(suspects)
+    for journal in sorted(arriving.intersection(suspects).union(present)):
         database = database_of(journal)
         group = files_of(database)
         old = await target.read_heads(group)

@@ -174,9 +174,8 @@ def run_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object)
 async def await_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
     """Like `run_in_thread`, for a task, which can be cancelled."""
     with ExitStack() as thread:
-        future = thread.enter_context(start_blocking_portal()).start_task_soon(
-            partial(_run_as_task, method, *arguments)
-        )
+        portal = thread.enter_context(start_blocking_portal())
+        future = portal.start_task_soon(partial(_run_as_task, method, *arguments))
         try:
             return await anyio.to_thread.run_sync(future.result, abandon_on_cancel=True)
         finally:

@@ -59,10 +59,9 @@ def measure_sizing(run: Run) -> Iterator[Figure]:
             _upload(address, range(first), kind.size_bytes)
             before_bytes = _memory_bytes(cluster, kind, first)
             _upload(address, range(first, total), kind.size_bytes)
-            each_bytes = (_memory_bytes(cluster, kind, total) - before_bytes) / (total - first)
-        yield Figure(
-            kind.what, f"{round(each_bytes, -1):,.0f} bytes", f"{first:,} to {total:,} objects", kind.is_headline
-        )
+            after_bytes = _memory_bytes(cluster, kind, total)
+        each_bytes = round((after_bytes - before_bytes) / (total - first), -1)
+        yield Figure(kind.what, f"{each_bytes:,.0f} bytes", f"{first:,} to {total:,} objects", kind.is_headline)
 
 
 def _memory_bytes(cluster: LocalCluster, kind: _Kind, objects: int) -> int:

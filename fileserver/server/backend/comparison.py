@@ -177,7 +177,9 @@ class Comparison:
                 if extent is None:
                     continue
                 loaded = None if is_hole(extent) else next(checked)
-                if (loaded := loaded or await self._load(name, extent, checkpoint)) is None:
+                if not loaded:
+                    loaded = await self._load(name, extent, checkpoint)
+                if loaded is None:
                     return False
                 self.large_bytes += len(extent)
                 pieces += loaded

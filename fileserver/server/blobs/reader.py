@@ -120,7 +120,8 @@ class BlobReader:
                     found[place] = outcome
                 elif extent.blob.id in self._states.saved:  # Otherwise another read has reported it.
                     self._writer.repair(Trigger.READ_FAILED, extent.blob, outcome)
-            if unread := postponed:
+            unread = postponed
+            if postponed:
                 await self._runtime.sleep(RETRY_US)
         return [*map(found.get, range(len(extents)))]
 

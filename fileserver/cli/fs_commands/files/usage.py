@@ -117,7 +117,8 @@ def _current(client: Client, names: Sequence[Name]) -> Iterator[_Found]:
         if not isinstance(reply, ClientError)
     }
     files = [name for name in names if name and (name not in listings or samples.get(name) == [])]
-    stats = dict(zip(files, run(client.session.ask_all([*map(Stat, files)])), strict=True))
+    replies = run(client.session.ask_all([*map(Stat, files)]))
+    stats = dict(zip(files, replies, strict=True))
     for name in names:
         reply = stats[name] if name in stats else listings[name]
         if isinstance(reply, NoSuchFileError):

@@ -74,9 +74,8 @@ def cas(
     Print the new version. With VERSION 0 the file is written only if it doesn't exist.
     """
     with cluster.connected() as client:
-        print(
-            client.cas(exact_name(client, name), version, content, expires_in_seconds=expires, keep_expiry=keep_expiry)
-        )
+        encoded = exact_name(client, name)
+        print(client.cas(encoded, version, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
         warn_of_odd_name(client, name)
 
 

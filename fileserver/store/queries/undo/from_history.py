@@ -229,5 +229,6 @@ class HistorySteps:
 
     def _step(self, event: Event) -> FileStep:
         written = self._written.get(event.name) or _current(self._state, event.name)
-        replaced = self._written[event.name] = _replaced_by(self._state.history, event.version)
+        replaced = _replaced_by(self._state.history, event.version)
+        self._written[event.name] = replaced
         return self._reader.step(event, written if written.version == event.version else _NOT_WRITTEN, replaced)
