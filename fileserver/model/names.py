@@ -67,6 +67,11 @@ def end_of_prefix(prefix: Name) -> bytes:
     return prefix + _AFTER_ALL_NAMES
 
 
+def up_to_slash(prefix: bytes) -> bytes:
+    """Return a name, path or prefix up to its last slash: the folder that contains it, or a folder itself."""
+    return prefix[: prefix.rfind(b"/") + 1]
+
+
 def stem_of(prefix: bytes) -> bytes:
     """Return a prefix of names or paths without an end that could be part of an escape.
 

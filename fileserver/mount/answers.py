@@ -24,6 +24,7 @@ import attrs
 
 from fileserver.model.commands import Rename, RenameAll, TransactionCommand
 from fileserver.model.files import File, Name
+from fileserver.model.names import up_to_slash
 
 CACHE_SECONDS: Final = 60
 """The watch invalidates an entry much sooner if the file changes, but it can miss a change of permissions."""
@@ -96,7 +97,7 @@ class Answers:
         self._drop(name)
         while name and self._entries:
             stem = name.removesuffix(b"/")
-            parent = stem[: stem.rfind(b"/") + 1]
+            parent = up_to_slash(stem)
             self._drop(stem)
             entry = self._entries.get(parent)
             listed = None if entry is None else entry.files

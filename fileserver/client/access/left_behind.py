@@ -19,7 +19,7 @@ from fileserver.model.access.users import GET, LEVELS, Rights, is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, up_to_slash
 from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
 
@@ -74,7 +74,7 @@ async def find_left_behind(session: AnySession, moves: Sequence[Move]) -> LeftBe
     """Return what moves would leave behind. The work doesn't depend on the number of files. Raises ClientError."""
     names = [name for move in moves for name in move]
     common = os.path.commonprefix(names) or b""  # noqa: RUF071 - these are not local paths
-    settings = await read_settings(session, common[: common.rfind(b"/") + 1])
+    settings = await read_settings(session, up_to_slash(common))
     documents = await _read_documents(session, settings, moves)
     found: list[Setting] = []
     added: list[Setting] = []

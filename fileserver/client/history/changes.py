@@ -17,6 +17,7 @@ from fileserver.model.answers import ChangePage, UndoPage
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant
 from fileserver.model.keeping.undo import ListedChange
+from fileserver.model.names import up_to_slash
 from fileserver.model.queries import GetStatus, ListChanges, PreviewUndo
 from fileserver.model.values import replace
 from fileserver.protocol.fields import NOBODY
@@ -127,7 +128,7 @@ async def _from_previous_release(session: AnySession, query: ListChanges) -> Par
 
 async def _versions_of(session: AnySession, query: ListChanges, latest: int) -> tuple[int, int]:
     """Return the first and the last version of a list. The server knows its dates and transactions from an undo."""
-    subject = query.name[: query.name.rfind(b"/") + 1] if query.is_unfiltered else query.name
+    subject = up_to_slash(query.name) if query.is_unfiltered else query.name
 
     async def first_from(when: int, *, is_date: bool) -> int:
         if not is_date and when > latest:

@@ -17,7 +17,7 @@ from fileserver.model.answers import FoundInstant
 from fileserver.model.commands import SetRule
 from fileserver.model.files import Name, date_of
 from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
-from fileserver.model.names import is_too_long
+from fileserver.model.names import is_too_long, up_to_slash
 from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules
 from fileserver.model.values import replace
 from fileserver.protocol.requests import Request
@@ -148,7 +148,7 @@ async def check_known(
         names, prefixes = instant.unknown if instant else Unknown()
         unknown = Unknown(
             tuple(name for name in names if not is_excluded(name)),
-            tuple(each for each in prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),
+            tuple(each for each in prefixes if not is_excluded(up_to_slash(each))),
         )
         if instant is None or (unknown and not skips):
             raise await _explained(session, prefix, error, unknown, is_prefix=True) from None
@@ -198,7 +198,7 @@ async def _explained(
 
         folder = name
         if not is_prefix and b"/" in name:
-            folder = name[: name.rfind(b"/") + 1]
+            folder = up_to_slash(name)
         command = f"bin/fs keep {shlex.quote(starred(folder).decode('utf-8', 'replace'))} --days 30"
         text = (
             f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "

@@ -9,6 +9,7 @@ from fileserver.client.history.past import AnySession
 from fileserver.model.answers import UndoPage
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
+from fileserver.model.names import up_to_slash
 from fileserver.model.queries import PreviewUndo
 
 
@@ -17,7 +18,7 @@ async def describe_rounding(session: AnySession, name: Name, at: When) -> str:
     version = check_when(at)
     if not isinstance(version, int):
         return ""
-    folder = name[: name.rfind(b"/") + 1]
+    folder = up_to_slash(name)
     for subject in dict.fromkeys((name, folder)):
         first = await _transaction_start(session, subject, version + 1)
         if first <= version:

@@ -19,7 +19,7 @@ from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
 from fileserver.model.locks.lock_marks import is_announcement, is_lock, was_lock
-from fileserver.model.names import is_too_long, path_of
+from fileserver.model.names import is_too_long, path_of, up_to_slash
 from fileserver.model.queries import Info, ListFiles, ListRules
 
 _IsLock: TypeAlias = Callable[[Name, File], bool]
@@ -101,7 +101,7 @@ async def select(
     """
     query = ListFiles(prefix, with_details=True)
     if top is None:
-        top = prefix[: prefix.rfind(b"/") + 1]
+        top = up_to_slash(prefix)
     if at is None:
         return Selection(dict(files_in(await session.call(query))), top, exclusions, _is_lock_now)
     if not isinstance(at, int):

@@ -10,7 +10,7 @@ from fileserver.client.errors import DeniedError
 from fileserver.client.selection.paths import parents_of
 from fileserver.client.session import Session, files_in
 from fileserver.model.files import Name
-from fileserver.model.names import AFTER_ALL_PATHS, path_of
+from fileserver.model.names import AFTER_ALL_PATHS, path_of, up_to_slash
 from fileserver.model.queries import ListFiles
 
 LISTED_PER_LOOKUP: Final = 10
@@ -37,7 +37,7 @@ async def list_nearby(session: Session, names: Collection[Name]) -> Nearby:
         return Nearby()
     first = min(names, key=path_of)
     shared = commonprefix([*names]) or b""  # noqa: RUF071 - it is cut at a slash below
-    folder = shared[: shared.rfind(b"/") + 1]
+    folder = up_to_slash(shared)
     limit = min(LISTED_PER_LOOKUP * len(names), _LISTED_MAX)
     try:
         listed = [name for name, _ in files_in(await session.call(ListFiles(folder, first, limit)))]

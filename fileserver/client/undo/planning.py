@@ -34,7 +34,7 @@ from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
-from fileserver.model.names import is_too_long, path_of
+from fileserver.model.names import is_too_long, path_of, up_to_slash
 from fileserver.model.queries import ListFiles, PreviewUndo, ReadRange
 from fileserver.model.sqlite_files import database_of, files_of, is_named_like_companion, pairs_with
 from fileserver.model.values import replace
@@ -215,7 +215,7 @@ async def plan_undo(
     if not query.is_prefix and not reversals:
         await _refuse_folder(session, query)
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
-    unknown_prefixes = tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1]))
+    unknown_prefixes = tuple(each for each in scope.unknown_prefixes if not is_excluded(up_to_slash(each)))
     scope = scope._replace(unknown_prefixes=unknown_prefixes)
     return await plan_reversals(session, query, reversals, scope, is_excluded, skips_unknown=skips_unknown)
 
@@ -308,7 +308,7 @@ def _advise_wider_folder(plan: UndoPlan, query: PreviewUndo, reversals: Sequence
     if not sources:
         return
     common = commonprefix([query.name, *chain(*sources.values())]) or b""  # noqa: RUF071 - these aren't local paths
-    plan.wider_folder = common[: common.rfind(b"/") + 1]
+    plan.wider_folder = up_to_slash(common)
     for name in sources:
         plan.conflicts[name] += f" unless it covers all of {_text(plan.wider_folder) or 'the top folder'}"
 

@@ -41,7 +41,7 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import UNRECORDED, Partly, Unknown
 from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, up_to_slash
 from fileserver.model.queries import FindInstant, MayWrite, PreviewUndo
 from fileserver.protocol.details import format_date
 
@@ -110,7 +110,7 @@ async def revert_all(
     exclusions = Exclusions(exclude)
     is_partial = skips_unknown or bool(exclusions.patterns)
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
-    await refuse_clash(session, _folder_of(prefix), instant.version)
+    await refuse_clash(session, up_to_slash(prefix), instant.version)
     chosen = Chosen(instant.version, date_us or await cluster_date_us(session, at))
     plan = await plan_revert(session, prefix, chosen, exclusions, skips_unknown=skips_unknown)
     if not allows_loss:
@@ -185,7 +185,7 @@ async def plan_revert(
 
 async def _query_after(session: AnySession, prefix: Name, at: Chosen) -> PreviewUndo:
     """Return the query for all changes after an instant, in the folder of a prefix."""
-    folder = _folder_of(prefix)
+    folder = up_to_slash(prefix)
     date_us = at.date_us
     if not date_us:
         first = await find_transaction_end(session, folder, at.version) + 1
@@ -292,7 +292,7 @@ async def _corrected(
     session: AnySession, prefix: Name, version: int, exclusions: Exclusions, warn: Callable[[str], None]
 ) -> Exclusions:
     """Return the patterns that the user has meant, given the files that a folder has and had."""
-    folder = path_of(_folder_of(prefix))
+    folder = path_of(up_to_slash(prefix))
 
     async def list_paths() -> set[bytes]:
         now = await select(session, prefix)
@@ -300,7 +300,3 @@ async def _corrected(
         return {*map(now.relative, (*now.names, *then.names, *then.unknown.names))}
 
     return await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
-
-
-def _folder_of(prefix: Name) -> Name:
-    return prefix[: prefix.rfind(b"/") + 1]

@@ -26,7 +26,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import Metadata
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Version, VersionKind
-from fileserver.model.names import AFTER_ALL_PATHS, is_too_long, path_of
+from fileserver.model.names import AFTER_ALL_PATHS, is_too_long, path_of, up_to_slash
 from fileserver.model.queries import ListFiles, Stat
 
 _FEW_FILES: Final = 32
@@ -164,7 +164,7 @@ def _add_up(top: Name, items: Iterable[_Item], max_depth: int | None) -> list[tu
 
 def _by_parent(items: Iterable[_Item]) -> Iterator[tuple[Name, _Usage]]:
     """Add up consecutive items that are directly in one folder, so that they visit the folders above together."""
-    for parent, siblings in groupby(items, lambda item: item[0][: item[0].rfind(b"/") + 1]):
+    for parent, siblings in groupby(items, lambda item: up_to_slash(item[0])):
         usage = _Usage()
         for name, size_bytes, is_kept in siblings:
             usage.size_bytes += size_bytes

@@ -10,6 +10,7 @@ from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock
+from fileserver.model.names import up_to_slash
 from fileserver.store.queries.undo.detours import HARMLESS, Earlier, Likeness, compare, condition_for, find_earlier
 from fileserver.store.queries.undo.from_history import instant_of
 from fileserver.store.queries.undo.from_rows import has_gap_after
@@ -179,7 +180,7 @@ def _is_only_copy(state: State, current: File, timeline: Timeline, period: Perio
     name = period.query.name
     is_save = period.query.is_prefix or (timeline.first is not None and timeline.first.before != 0)
     created_as = _name_if_created_by_changes(state, current, period)
-    return not (is_save and created_as is not None and created_as.startswith(name[: name.rfind(b"/") + 1]))
+    return not (is_save and created_as is not None and created_as.startswith(up_to_slash(name)))
 
 
 def _name_if_created_by_changes(state: State, file: File, period: Period) -> Name | None:
