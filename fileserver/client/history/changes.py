@@ -14,12 +14,14 @@ from fileserver.client.history.past import AnySession, cluster_date_us
 from fileserver.client.history.stale_dates import refuse_stale_date
 from fileserver.client.history.transactions import find_transaction_end
 from fileserver.model.answers import ChangePage, UndoPage
+from fileserver.model.events import EventKind
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant
 from fileserver.model.keeping.undo import ListedChange
-from fileserver.model.names import up_to_slash
+from fileserver.model.names import path_of, up_to_slash
 from fileserver.model.queries import GetStatus, ListChanges, PreviewUndo
 from fileserver.model.values import replace
+from fileserver.protocol.details import format_date
 from fileserver.protocol.fields import NOBODY
 
 _NO_DATE: Final = "1970-01-01T00:00:00Z"
@@ -95,6 +97,24 @@ async def read_part(session: AnySession, query: ListChanges) -> Part:
     assert scope is not None, "the last page has it"
     rest = replace(query, first=scope.next, last=scope.last) if scope.next else None
     return Part([change for page in pages for change in page.changes], scope.known_since, rest)
+
+
+def change_as_json(change: ListedChange) -> dict[str, object]:
+    """Return a change as the JSON object that ``log --json`` and ``GET /log`` show."""
+    described: dict[str, object] = {
+        "version": change.version,
+        "what": change.kind.name.lower(),
+        "name": change.name.decode(errors="replace"),
+        "path": path_of(change.name).decode(errors="replace"),
+        "size": change.size,
+        "age": change.age_seconds,
+        "client": change.client.decode(errors="replace") or None,
+        "date": format_date(change.date_us),
+    }
+    if change.other_name is not None:
+        key = "renamed_to" if change.kind is EventKind.DELETE else "renamed_from"
+        described[key] = path_of(change.other_name).decode(errors="replace") or None
+    return described
 
 
 def describe_beginning(known_since: Instant) -> str:

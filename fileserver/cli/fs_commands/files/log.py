@@ -23,18 +23,23 @@ from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Change, Client, ClientError, Watch
 from fileserver.client.arguments import encode_prefix
-from fileserver.client.history.changes import Mistake, describe_beginning, encode_author, listing_for, read_part
+from fileserver.client.history.changes import (
+    Mistake,
+    change_as_json,
+    describe_beginning,
+    encode_author,
+    listing_for,
+    read_part,
+)
 from fileserver.client.history.log import describe_timestamp
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import BEGINNING, Instant
 from fileserver.model.keeping.undo import ListedChange
-from fileserver.model.names import path_of
 from fileserver.model.queries import ListChanges
 from fileserver.model.values import replace
 from fileserver.platforms.console import is_reader_gone
-from fileserver.protocol.details import format_date
 from fileserver.protocol.fields import NOBODY
 
 _HEADINGS: Final = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
@@ -186,29 +191,12 @@ class _Printer:
         version, kind, name, size, age, author, _, _ = change
         self.last_version = version
         if self._as_json:
-            _print_object(change)
+            print_json(**change_as_json(change))
         elif self.is_table:
             _print_row(change)
         else:
             line = b"%d %b %b %d %d %b\n" % (version, _WORDS[kind].encode(), name, size, age, author or NOBODY)
             sys.stdout.buffer.write(line)
-
-
-def _print_object(change: ListedChange) -> None:
-    rename = {}
-    if change.other_name is not None:
-        rename["renamed_to" if change.kind is EventKind.DELETE else "renamed_from"] = path_of(change.other_name) or None
-    print_json(
-        version=change.version,
-        what=_WORDS[change.kind],
-        name=change.name,
-        path=path_of(change.name),
-        size=change.size,
-        age=change.age_seconds,
-        client=change.client or None,
-        date=format_date(change.date_us),
-        **rename,
-    )
 
 
 def _print_row(change: ListedChange) -> None:

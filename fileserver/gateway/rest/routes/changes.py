@@ -8,7 +8,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.client.history.changes import Part, describe_beginning, listing_for, read_part
+from fileserver.client.history.changes import Part, change_as_json, describe_beginning, listing_for, read_part
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.listing_slots import wait_to_list
 from fileserver.gateway.rest.arguments import Prefix, number, parameters
@@ -18,14 +18,12 @@ from fileserver.gateway.rest.routes.lists import Item, encode_members, list_resp
 from fileserver.gateway.rest.routes.undo import mistake_in
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import BEGINNING, Instant
 from fileserver.model.keeping.undo import ListedChange
-from fileserver.model.names import path_of, stored_name
+from fileserver.model.names import stored_name
 from fileserver.model.queries import ListChanges
 from fileserver.model.values import replace
-from fileserver.protocol.details import format_date
 
 _OF_UNDO: Final = ("since", "until", "by")
 _AT_ONCE: Final = 200
@@ -89,21 +87,4 @@ class _Page:
 
 
 def _encoded(changes: list[ListedChange]) -> list[str]:
-    return [to_json(_describe(each)) for each in changes]
-
-
-def _describe(change: ListedChange) -> Item:
-    item = {
-        "version": change.version,
-        "what": change.kind.name.lower(),
-        "name": change.name.decode(),
-        "path": path_of(change.name).decode(),
-        "size": change.size,
-        "age": change.age_seconds,
-        "date": format_date(change.date_us),
-        "client": change.client.decode() or None,
-    }
-    if change.other_name is not None:
-        key = "renamed_to" if change.kind is EventKind.DELETE else "renamed_from"
-        item[key] = path_of(change.other_name).decode() or None
-    return item
+    return [to_json(change_as_json(each)) for each in changes]
