@@ -52,6 +52,11 @@ class DumpedFiles:
         self._left_bytes = 0
 
     @property
+    def saved_files(self) -> int:
+        """How many current files the dump has, apart from those lost so far."""
+        return self.head.files - self.settings.rows - len(self.lost)
+
+    @property
     def is_restorable_in_full(self) -> bool:
         """Whether no content was lost, and a restore would accept the dump."""
         return not (self.lost or self.lost_versions or self.refusal)

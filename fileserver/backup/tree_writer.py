@@ -111,8 +111,7 @@ class TreeWriter:
         lost = *dump.lost, *dump.lost_versions
         yield from map(encode_lost_file, lost)
         yield END
-        saved_files = dump.head.files - dump.settings.rows - len(dump.lost)
-        yield Summary(number, saved_files, len(lost), cluster=cluster)
+        yield Summary(number, dump.saved_files, len(lost), cluster=cluster)
 
     def _save(self, name: Name, file: File) -> Record | None:
         """Save a file's content at its path if possible, and otherwise under a number."""

@@ -258,7 +258,7 @@ def _note(cluster: ClusterAccess, dump: DumpedFiles) -> None:
 
 
 def _described(dump: DumpedFiles, bar: Bar) -> str:
-    what = f"{counted(_saved_files(dump), 'file')} ({bar.size_bytes:,} bytes){counted_settings(dump.settings)}"
+    what = f"{counted(dump.saved_files, 'file')} ({bar.size_bytes:,} bytes){counted_settings(dump.settings)}"
     return f"{what} at version {dump.head.version}"
 
 
@@ -266,14 +266,10 @@ def _print_as_json(path: str, dump: DumpedFiles, bar: Bar, **more: object) -> No
     description = {
         "path": path,
         "version": dump.head.version,
-        "files": _saved_files(dump),
+        "files": dump.saved_files,
         "size": bar.size_bytes,
         "users": len(dump.settings.users),
         "quotas": len(dump.settings.quotas),
         "lost": [path_in_backup(name) for name in (*dump.lost, *dump.lost_versions)],
     }
     print(json.dumps(description | more), flush=True)
-
-
-def _saved_files(dump: DumpedFiles) -> int:
-    return dump.head.files - dump.settings.rows - len(dump.lost)
