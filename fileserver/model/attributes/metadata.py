@@ -54,11 +54,6 @@ def attributes_for(path: bytes, mtime_ns: int, mode: int) -> dict[str, str]:
     return attributes
 
 
-def owner_in(attributes: Attributes) -> Attributes:
-    """Return the attributes with which a mount has given a file its owner and group."""
-    return tuple(pair for pair in attributes if pair[0] in (UID_ATTRIBUTE, GID_ATTRIBUTE) and pair[1].isdecimal())
-
-
 def after_overwrite(name: bytes, old: Attributes, new: Attributes) -> Attributes:
     """Return the new attributes of a file with the old ones that survive, such as its owner, unless they are set.
 

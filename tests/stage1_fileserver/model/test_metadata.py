@@ -6,7 +6,6 @@ from fileserver.model.attributes.metadata import (
     attributes_for,
     exact_mode_in,
     mode_in,
-    owner_in,
     parse_mtime,
     permissions_of,
     shown_mode,
@@ -48,10 +47,6 @@ def test_a_mode_is_never_wider_than_its_writer_meant(text, mode):
 @pytest.mark.parametrize(("text", "mode"), [("010644", 0o10644), ("0104755", 0o104755), ("100600", 0), ("0644", 0)])
 def test_only_our_own_modes_are_exact(text, mode):
     assert exact_mode_in({"mode": text}) == mode
-
-
-def test_the_owner_is_the_user_and_the_group():
-    assert owner_in((("gid", "2"), ("mode", "0100600"), ("uid", "1"))) == (("gid", "2"), ("uid", "1"))
 
 
 def test_s3fs_leaves_out_the_type_of_a_folder():
