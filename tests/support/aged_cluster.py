@@ -169,15 +169,19 @@ class AgedCluster(ProcessCluster):
         tls = self.tls and TlsFiles(ca=self.certificates / "ca.pem")
         return Client(self.address(server), timeout_seconds=READY_SECONDS, tls=tls, auth=("root", self.token))
 
-    def run(self, server: int, line: str) -> subprocess.CompletedProcess[str]:
-        """Run a program of ``bin/`` on a server's machine. ``--user root`` needs no further option."""
+    def variables_for(self, server: int, line: str) -> dict[str, str]:
+        """Return the environment of a command on a server's machine. ``--user root`` needs no further option."""
         variables = {"QUINTET_DIR": str(self.place(server)), "QUINTET_SERVERS": self.address(server)}
         if "--user root" in line:
             variables["QUINTET_TOKEN"] = self.token
+        return variables
+
+    def run(self, server: int, line: str) -> subprocess.CompletedProcess[str]:
+        """Run a program of ``bin/`` on a server's machine."""
         return subprocess.run(
             program_command(*shlex.split(line)),
             cwd=self.directory,
-            env=program_environment() | variables,
+            env=program_environment() | self.variables_for(server, line),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

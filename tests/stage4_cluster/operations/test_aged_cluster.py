@@ -32,6 +32,7 @@ from tests.support.gateway import Answer
 from tests.support.line_client import connected
 from tests.support.s3_clients import s3_client
 from tests.support.standbys import catch_up, files_of
+from tests.support.webhooks import Command, Receiver
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 each_server = pytest.mark.parametrize("server", SERVERS.values(), ids=SERVERS.keys())
@@ -46,6 +47,10 @@ def others(server: int) -> list[int]:
 def lead_elsewhere(aged: AgedCluster, server: int) -> None:
     """Make a server a follower. Each of the three leads for one of the others."""
     aged.fs(server, f"leader --to {MEMBERS[MEMBERS.index(server) - 1]}")
+
+
+def json_from(aged: AgedCluster, server: int, arguments: str) -> list[dict]:
+    return [*map(json.loads, aged.fs(server, f"{arguments} --json").splitlines())]
 
 
 async def test_the_servers_agree_on_the_last_change_of_members(aged: AgedCluster) -> None:
@@ -103,6 +108,17 @@ async def test_undoing_a_mistake(aged: AgedCluster, server: int, tmp_path: Path)
     aged.fs(server, f"--user root revert -r shop/ --at {version}")
     mistake = int(aged.fs(server, "--user root write shop/prices.json wrong"))
     aged.fs(server, "--user root rm shop/video")
+    changes = json_from(aged, server, f"--user root log shop/ --since {mistake} --by root")
+    assert [(each["what"], each["path"]) for each in changes] == [
+        ("write", "shop/prices.json"),
+        ("delete", "shop/video"),
+    ]
+    (deleted,) = json_from(aged, server, "--user root ls --deleted shop/")
+    assert (deleted["path"], deleted["size"]) == ("shop/video", len(FILES["shop/video"]))
+    versions = json_from(aged, server, "--user root versions shop/video")
+    kept_bytes = sum(each["size"] for each in versions if each.get("kept"))
+    (usage,) = json_from(aged, server, "--user root du --versions shop/video")
+    assert usage["kept_bytes"] == kept_bytes > deleted["size"]
     aged.fs(server, f"--user root undo shop/ --since {mistake} --by root")
     with aged.client(server) as client:
         assert {name: client.read(name).content for name in FILES} == FILES
@@ -204,6 +220,17 @@ async def test_backup_restore_and_copy(aged: AgedCluster, server: int, make_clus
     assert aged.fs(server, f"--servers {at_copied} read shop/prices.json").encode() == FILES["shop/prices.json"]
 
 
+@each_server
+async def test_a_backup_counts_once_its_command_succeeds(aged: AgedCluster, server: int, tmp_path: Path) -> None:
+    backup = f"backup --into {tmp_path}/nightly --then"
+    before = (await aged.same_everywhere())["last_backup"]
+    assert aged.run(server, f"fs {backup} false").returncode == 5
+    assert (await aged.same_everywhere())["last_backup"] == before
+    aged.fs(server, f"{backup} 'cp -R files/shop {tmp_path}'")
+    assert (await aged.same_everywhere())["last_backup"] != before
+    assert {name: (tmp_path / name).read_bytes() for name in FILES} == FILES
+
+
 def over_https(aged: AgedCluster, server: int, line: str, body: str = "", **headers: str) -> Answer:
     """Send a request as ``root``. Underscores in the names of headers stand for hyphens."""
     fields = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -220,7 +247,7 @@ async def test_managing_a_user_over_https(aged: AgedCluster, server: int) -> Non
     assert over_https(aged, server, "PUT /users/app", '{"read": ["other/"]}').status == 201
     assert over_https(aged, others(server)[0], "PUT /users/app", '{"read": ["shop/"]}').status == 200
     listed = over_https(aged, server, "GET /users").json["users"]
-    assert listed == [*map(json.loads, aged.fs(server, "users --json").splitlines())]
+    assert listed == json_from(aged, server, "users")
     issued = over_https(aged, server, "POST /users/app/key").json
     assert issued["endpoint"].startswith("https://127.0.0.1:")
     port = int(issued["endpoint"].rpartition(":")[2])
@@ -266,6 +293,23 @@ async def test_a_standby_is_listed_until_it_is_retired(aged: AgedCluster, server
         assert f"standby {listed['address']}" in aged.fs(others(server)[0], "status")
         aged.fs(server, f"members remove {listed['address']}")
         assert (await aged.same_everywhere())["standbys"] == []
+
+
+@each_server
+async def test_a_webhook_is_listed_until_it_is_turned_off(aged: AgedCluster, server: int, tmp_path: Path) -> None:
+    with Receiver() as receiver:
+        webhook = f"--user root notify shop/ --to {receiver.url}"
+        aged.fs(others(server)[0], f"{webhook} --set-position 0")
+        with Command(tmp_path / "log", *webhook.split(), environment=aged.variables_for(server, webhook)) as command:
+            for name in FILES:
+                receiver.until(name)
+            command.terminate()
+            assert command.wait(30) == 0, command.output
+    (listed,) = (await aged.same_everywhere())["webhooks"]
+    assert listed["version"] > 0
+    assert f"webhook {listed['id']}" in aged.fs(others(server)[1], "status")
+    aged.fs(server, f"{webhook} --off")
+    assert (await aged.same_everywhere())["webhooks"] == []
 
 
 async def test_replacing_the_authority_and_the_certificates(aged: AgedCluster, tmp_path: Path) -> None:
