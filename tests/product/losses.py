@@ -4,17 +4,26 @@ The steps' intents cover the current files. This covers what no intent names: th
 replaces, the versions that a changed rule would drop, and what only the target of a copy has.
 """
 
+import json
 from contextlib import suppress
 
-from fileserver.client import GoneError, NoSuchFileError
+from fileserver.client import DataLossError, GoneError, NoSuchFileError
 from tests.product.model import require
+from tests.product.ways import HttpRefused
 
 TAKING_BACK = ("undo", "undo_changes", "revert", "revert_all")
 _CONSENT = ("--yes", "allow_loss")
+_REFUSED = 2
 
 
 def is_refused_for_loss(result):
-    return bool(result.status) and any(word in result.errors for word in _CONSENT)
+    """``bin/fs`` has one status for all refusals, so only the option that it advises sets a loss apart."""
+    match result.exception:
+        case None:
+            return result.status == _REFUSED and "--yes" in result.errors
+        case HttpRefused(status=400, body=body):
+            return "would_lose" in json.loads(body)
+    return isinstance(result.exception, DataLossError)
 
 
 def folder_in(world, words):

@@ -40,6 +40,12 @@ class Refused(Exception):
     """A server has answered with an error."""
 
 
+class HttpRefused(Refused):
+    def __init__(self, status, body):
+        super().__init__(f"{status} {body.decode()}")
+        self.status, self.body = status, body
+
+
 METHODS_WITH_CONTENT = {
     *("write", "write_expiring", "write_keeping_expiry", "write_if_missing"),
     *("create", "create_lock_file", "replace", "append", "prepend", "patch", "upload"),
@@ -266,7 +272,7 @@ class Gateway(Way):
             response = connection.getresponse()
             body = response.read()
         if response.status >= 300:
-            raise Refused(f"{response.status} {body.decode()}")
+            raise HttpRefused(response.status, body)
         return body
 
 

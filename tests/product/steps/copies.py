@@ -14,6 +14,7 @@ from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED
 from fileserver.client import NoSuchFileError, VersionError
 from fileserver.model.sqlite_files import is_journal
 from tests.product.clusters import PATIENCE_SECONDS, await_servers, eventually
+from tests.product.losses import is_refused_for_loss
 from tests.product.model import FOLDERS, File, Intent, check_outcome, require
 from tests.product.steps import step
 from tests.product.steps.backups import replace_cluster
@@ -65,7 +66,7 @@ def _copy(world, folder):
 def _copy_with_consent(world, folder, *options, must_ask=False):
     """Run one pass. If it asks, check that it has changed nothing, and repeat it with --yes."""
     result = world.fs(*_copy(world, folder), *options)
-    has_asked = result.status == 2 and "--yes to accept the loss" in result.errors
+    has_asked = is_refused_for_loss(result)
     require(has_asked or result.status == 2 or not must_ask, "a pass discards the target's files without asking")
     if not has_asked:
         return result

@@ -182,8 +182,12 @@ def check_revert(world, folder, age, pattern, run):
         {name: file for name, file in old.data_under(folder).items() if now.has_lock(name)}, folder, pattern
     )
     result = run(world.version_of(then))
-    if result.status == PARTLY_DONE and (blocked or may_fail) and "a lock is in the way" in result.errors:
-        result = result._replace(status=0)
+    may_be_blocked = blocked or (may_fail and any(file.has_lock_mark for file in now.files.values()))
+    if result.status == PARTLY_DONE and may_be_blocked:
+        if model.may_refuse_content:  # The status is the same if a later batch was refused.
+            may_fail = True
+        else:  # All other files must be done.
+            result = result._replace(status=0)
     elif blocked and result.errors and not may_fail:
         require(result.status, f"revert has succeeded, although a lock keeps {sorted(blocked)} from coming back")
     if locked:
