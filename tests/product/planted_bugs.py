@@ -180,6 +180,8 @@ BROAD_BUGS = {
         "model/locks/lock_marks.py", "is_lock", "return False"),
     "reverts-ignore-the-locks-of-mounts": BroadBug("open-database", "past,routes",
         "store/commands/lock_handlers.py", "refuse_if_mount_locks", "return"),
+    "proxies-pass-for-private-networks": BroadBug("administration", "access",
+        "host/ports/perimeter.py", "is_proxied", "return False"),
     "locks-are-never-renewed": BroadBug("administration", "locks",
         "client/locks/holding.py", "keep", "return"),
     "transactions-are-not-fenced": BroadBug("administration", "locks",

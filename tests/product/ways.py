@@ -290,6 +290,9 @@ class Http(Gateway):
     def request(self, method, target):
         return self._ask(method, target)
 
+    def get_through_proxy(self, target):
+        return self._ask("GET", target, **{"X-Forwarded-For": "203.0.113.7"})
+
     def set_user(self, name, level, prefix):
         return self._ask("PUT", f"/users/{name}", json.dumps({level: [prefix]}))
 

@@ -141,6 +141,23 @@ def read_without_account(world, way, name):
     check_read(world.via(way, "read", world.top + name, user="anyone"), file)
 
 
+@step(weight=0.5)
+def monitor_without_account(world):
+    """Only users and private networks get the cluster's details, whatever ``anyone`` may do."""
+
+    def status_of(*words, user):
+        result = world.via("http", *words, user=user)
+        return result.exception.status if result.status else 200
+
+    for path in ("/status", "/cluster", "/metrics"):
+        require(status_of("get_through_proxy", path, user="anyone") == 401, f"{path} is open to the internet")
+    require(status_of("get_through_proxy", "/status", user="anna") != 401, "a user can't get the status")
+    require(status_of("request", "GET", "/status", user="anyone") != 401, "a private network can't get the status")
+    probe = world.via("http", "get_through_proxy", "/health", user="anyone")
+    answer = probe.exception.body if probe.status else probe.output
+    require(answer in {b"ok\n", b"not ready\n"}, f"a probe tells the internet {answer}")
+
+
 @step(weight=0.5, level=("write", "admin"), folder=FOLDERS)
 def raise_own_permissions(world, level, folder):
     assume(world.user == "anna" and not world.model.may("anna", "admin", folder))
