@@ -20,13 +20,14 @@ from fileserver.platforms import probes
 from fileserver.systemd import requirements, service
 from fileserver.systemd.ownership import belongs_to
 from fileserver.systemd.requirements import ServiceError
-from fileserver.systemd.unit import adapted, mounts_for, quoted, shipped, this_program
+from fileserver.systemd.unit import adapted, command_in, mounts_for, quoted, shipped, this_program
 
 _BACKUP: Final = "quintet-backup"
 _MOUNT: Final = "quintet-mount"
 _COPY: Final = "quintet-copy"
 _NOTIFY: Final = "quintet-notify"
 _LOGIN: Final = "quintet-login"
+_THEN: Final = "--then="
 _NEEDRESTART: Final = Path("/etc/needrestart/conf.d/quintet.conf")
 
 
@@ -170,6 +171,7 @@ def config_beside(source: Path) -> Path | None:
 def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
     """Return the job that runs ``bin/fs`` with these arguments every night. Change nothing."""
     job = backup_job(directory, arguments)
+    _refuse_dropped_command(arguments)
     service.check_installable(this_program("fs"), _BACKUP, *job.units)
     example = "directory, such as /backups/quintet"
     requirements.check_directory(directory, _BACKUP, example)
@@ -180,6 +182,19 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
                     f"the job would get all of {directory}, which also has {name}; choose another {example}"
                 )
     return job
+
+
+def _refuse_dropped_command(arguments: Sequence[str]) -> None:
+    """Keep an outdated script from ending the off-site copies, which ``health`` would never notice."""
+    unit = service.UNITS / f"{_BACKUP}.service"
+    if not probes.is_file(unit) or any(each.startswith(_THEN) for each in arguments):
+        return
+    installed = command_in(unit.read_text("utf-8", errors="replace"))
+    if any(each.startswith(_THEN) and each != f"{_THEN}true" for each in installed):
+        raise ServiceError(
+            f"nothing was changed: the job in {unit} has a --then command, which this would remove; "
+            "repeat that option, or pass `--then true` to stop running the command"
+        )
 
 
 def backup_job(directory: Path, arguments: Sequence[str]) -> Job:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.systemd import jobs, service
+from fileserver.systemd import jobs, requirements, service
 from fileserver.systemd.unit import shipped, this_program
 from fileserver.systemd.upgrading import installed_jobs
 
@@ -70,3 +70,19 @@ def test_each_prefix_and_url_has_a_webhook_whose_unit_hides_the_url(tmp_path, mo
     assert len([*installed_jobs(tmp_path)]) == 5
     assert jobs.webhooks_beside(first.name) == [second.name]
     assert "hush" not in (tmp_path / f"{first.name}.service").read_text()
+
+
+def test_a_backup_job_loses_its_command_only_on_request(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "UNITS", tmp_path)
+    monkeypatch.setattr(service, "check_installable", lambda *_: None)
+    monkeypatch.setattr(requirements, "check_directory", lambda *_: None)
+
+    def install_with(*options):
+        install(jobs.plan_backup(tmp_path / "backups", ["backup", *options]), tmp_path, "", "")
+
+    install_with()
+    install_with(f"--then={ODD}")
+    with pytest.raises(requirements.ServiceError, match="--then true"):
+        install_with("--keep=3")
+    install_with("--then=true")
+    install_with()
