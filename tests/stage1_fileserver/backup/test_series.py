@@ -267,5 +267,8 @@ def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
         assert re.search(r"Files: +0 new, +1 changed, +2 unmodified", follow(saving, address))  # The manifest.
     shutil.rmtree(tmp_path / "quintet")
     with standalone_server() as address, Client([address]) as client:
+        client.write("k/", b"")  # A playbook has set up the bucket and the job before the restore.
+        follow(saving, address)
+    with standalone_server() as address, Client([address]) as client:
         follow(restoring, address)
         assert everything(client) == expected
