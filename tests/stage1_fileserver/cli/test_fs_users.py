@@ -221,3 +221,10 @@ def test_a_restore_keeps_the_dates_and_says_whom_it_lets_in(fs_as: Run, root: st
     assert "anyone may: write ''\n" in said
     assert b"anna key set 2" in listed
     assert listed == fs_as("root", root, "users").stdout
+
+
+@pytest.mark.parametrize("words", ["--bytes 1G", "--files 0", "--none", "q/ --bytes 1G --none"])
+def test_quota_ignores_no_option(fs: Run, words: str) -> None:
+    fs("quota", "q/", "--files", "2")
+    assert fs("quota", *words.split()).returncode == 2
+    assert fs("quota").stdout == b"q/ 0 0 0 2\n"

@@ -478,6 +478,11 @@ def quota(
 
     PREFIX must be empty, or end in one of / - _ . : *
     """
+    has_limit = size is not None or files is not None
+    if prefix is None and (has_limit or is_none):
+        raise click.UsageError("name the quota's PREFIX, such as logs/, or '' for all files")
+    if prefix is not None and has_limit == is_none:
+        raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with only --none")
     cluster.act_as_admin()
     with cluster.connected() as client:
         if prefix is None:
@@ -487,8 +492,6 @@ def quota(
                     continue
                 print(shown_prefix(each.prefix), each.used_bytes, each.bytes_max, each.used_files, each.files_max)
             return
-        if not is_none and size is None and files is None:
-            raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
         refuse_ambiguous_prefixes(client, prefix)
         changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
     if not is_none:
