@@ -51,7 +51,8 @@ _CERTIFICATE: Final = click.option(
     "--certificate", is_flag=True, help="Create no token: the user signs in with a client certificate for this name."
 )
 _STILL_OPEN: Final = (
-    "everybody can still read and write all files without signing in, until you run bin/fs users remove anyone"
+    "everybody can still read and write all files without signing in, now also from other machines, "
+    "until you run bin/fs users remove anyone"
 )
 _KEEP_OLD: Final = click.option(
     "--keep-old",
@@ -188,7 +189,7 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     """Add a user, and print the token, which can't be shown again.
 
     The first user must be an admin of all files. Adding it also creates the user "anyone". Until you remove "anyone",
-    all files can still be read and written without signing in.
+    all files can be read and written without signing in, also from other machines.
 
     With --from, nothing is printed, and the command also succeeds if the user already exists with the same token and
     permissions.
@@ -414,7 +415,7 @@ def revoke(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
 
 @users.command()
 @click.argument("name", required=False)
-@click.option("--all", "all_users", is_flag=True, help="Remove all users, which gives everyone full access again.")
+@click.option("--all", "all_users", is_flag=True, help="Remove all users, so that nobody needs to sign in.")
 @click.option("--if-exists", is_flag=True, help="Don't fail if there is no such user.")
 @CHANGED_JSON
 @click.pass_obj
@@ -432,7 +433,10 @@ def _remove_all(client: Client) -> bool:
     had_users = bool(client.users.list())
     if had_users:
         client.users.remove_all()
-    warn("there are no users now: anybody may read, change and administer everything without signing in")
+    warn(
+        "there are no users now: anybody on the servers' machines may read, change and administer everything, "
+        "and other machines are refused unless the servers have --open"
+    )
     return had_users
 
 
