@@ -260,7 +260,12 @@ def plan_copy(prefix: str, arguments: Sequence[str]) -> Job:
 
 def has_copy(prefix: str) -> bool:
     """Return whether a copy of exactly this prefix is installed."""
-    return (service.UNITS / f"{_copy_name(prefix)}.service").exists()
+    return has_job(_copy_name(prefix))
+
+
+def has_job(name: str) -> bool:
+    """Return whether a job is installed, even if it is stopped."""
+    return (service.UNITS / f"{name}.service").exists()
 
 
 def is_copy_job() -> bool:

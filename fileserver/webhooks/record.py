@@ -28,6 +28,9 @@ from fileserver.webhooks.source import require_cluster
 HEARTBEAT_SECONDS = 5.0
 """How often to report while nothing is being delivered."""
 _TAKEOVER_HEARTBEATS: Final = 1.5
+_REACTION_SECONDS: Final = 3.0
+"""A running webhook reads its record every second."""
+_POLL_SECONDS: Final = 0.1
 _REFUSED_SECONDS: Final = 60.0
 """Each denial adds a line to the audit log."""
 _HASH_ROUNDS: Final = 50_000
@@ -93,6 +96,19 @@ class WebhookRecord:
         epoch = _random_number()
         run(self.client.session.call_idempotent([SetWebhook(self.prefix, self.key, epoch, version, only_if_missing)]))
         return epoch
+
+    def is_overruled(self, reporter: int) -> bool:
+        """After `set`, return whether the process that reported before carries on, as it does with a state file.
+
+        A process without a state file starts over at the new position, and reports under a new number.
+        """
+        deadline = time.monotonic() + _REACTION_SECONDS
+        while reporter and time.monotonic() < deadline:
+            found = self.read()
+            if found and found.reporter:
+                return found.reporter == reporter
+            time.sleep(_POLL_SECONDS)
+        return False
 
     def note(self, epoch: int, reporter: int, progress: DeliveryStatus) -> None:
         """Report the progress, unless the record has been moved or removed."""

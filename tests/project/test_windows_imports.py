@@ -17,7 +17,7 @@ UNIX_MODULES = {"fcntl", "grp", "pty", "pwd", "resource", "syslog", "termios", "
 UNIX_FUNCTIONS = {
     "fileserver/cli/fs_commands/backups/backup.py": {"backup"},
     "fileserver/cli/fs_commands/backups/copy.py": {"_install", "_mirrored_prefix"},
-    "fileserver/cli/fs_commands/notify.py": {"_install"},
+    "fileserver/cli/fs_commands/notify.py": {"_install", "_refuse_to_bypass_job"},
     "fileserver/local_cluster/registry.py": {"_holder"},
 }
 """The functions that import Unix code only after they or their callers have ruled out Windows, by file."""

@@ -123,6 +123,8 @@ def notify(
         key = key_of(name, _endpoint(url, auth_file, to_ca).url, wanted)
         _install(cluster, prefix, key, url or "", auth_file, to_ca, position, as_json=as_json)
     elif position is not None:
+        if path is None:
+            _refuse_to_bypass_job(prefix, url or "")
         _set_position(cluster, name, url, wanted, path, position, as_json=as_json)
     else:
         endpoint = _endpoint(url, auth_file, to_ca)
@@ -158,6 +160,17 @@ def _turn_off(cluster: ClusterAccess, prefix: Name, to: str, wanted: Filter, *, 
     name = to if _is_id(to) else webhook_id(key_of(prefix, _endpoint(to).url, wanted))
     with reporting(as_json=as_json) as outcome, cluster.connected() as client:
         outcome.changed = positions.turn_off(client, prefix, name)
+
+
+def _refuse_to_bypass_job(prefix: str, url: str) -> None:
+    """Exit if this machine has a job for the webhook. The job would ignore the record, even after a restart."""
+    if support.needs_linux("--service"):
+        return
+    from fileserver.systemd import jobs  # noqa: PLC0415 - it takes time, and few need it
+
+    name = jobs.notify_name(prefix, url)
+    if jobs.has_job(name):
+        fail(f"the job {name} keeps its position in a state file: add --set-position to its --service command")
 
 
 def _set_position(

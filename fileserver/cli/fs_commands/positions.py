@@ -95,6 +95,11 @@ def move_record(record: WebhookRecord, version: int) -> bool:
             record.set(version)
     except DeniedError:
         fail(not_yours(found))
+    if found and is_change and record.is_overruled(found.reporter):
+        fail(
+            f"the position wasn't moved, because the running webhook {record.id} follows its state file: stop it and "
+            "repeat this command with its --state, or for a job add --set-position to its --service command"
+        )
     was = f", instead of {found.version}" if found and is_change else ""
     print(f"the position of the {'' if found else 'new '}webhook {record.id} is version {version}{was}")
     return is_change

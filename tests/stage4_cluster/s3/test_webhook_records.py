@@ -14,6 +14,7 @@ from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import SetWebhook
+from fileserver.systemd import jobs, service
 from tests.support.clusters import program_command
 from tests.support.programs import invoke, one_line
 from tests.support.webhooks import CREATED, Command, Receiver, notifying, position_in, version_in, wait_for
@@ -109,6 +110,17 @@ def test_a_state_file_takes_precedence_and_gets_recorded(cluster, client, receiv
         version = client.write("b/b", b"")
         assert receiver.until("b/b") == [(CREATED, "b/a"), (CREATED, "b/b")]
         wait_for(lambda: positions(client) == [version])
+        done = notify(cluster, receiver, "--set-position", "0")
+        assert (done.returncode, "follows its state file" in one_line(done)) == (2, True)
+        assert positions(client) == [version]
+
+
+@pytest.mark.linux("--service")
+def test_a_stopped_job_is_not_bypassed(cluster, client, receiver, tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "UNITS", tmp_path)
+    (tmp_path / f"{jobs.notify_name('b/', receiver.url)}.service").touch()
+    done = notify(cluster, receiver, "--set-position", "0")
+    assert (done.returncode, "its --service command" in one_line(done), positions(client)) == (2, True, [])
 
 
 def test_a_running_webhook_follows_a_new_position(cluster, client, receiver, start):
