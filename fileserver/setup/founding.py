@@ -78,14 +78,12 @@ def found(
             )
         authority = Authority.new(config.cluster, LASTING)
         write_settings(config, *authority.pem)
-        admissions = write_first_state(config, ADMIN_NAME, admin_token, restricts_members=True)
+        admissions = write_first_state(config, ADMIN_NAME, admin_token)
     ticket = Terms(math.ceil(time.time()) + VALID_SECONDS, admissions.revocations).signed(authority.secret)
     return config, JoinToken(pin_of(authority.der), ticket, (server.client,))
 
 
-def write_first_state(
-    config: ClusterConfig, admin_name: str, admin_token: str, *, restricts_members: bool = False
-) -> Admissions:
+def write_first_state(config: ClusterConfig, admin_name: str, admin_token: str) -> Admissions:
     """Write the data of a new one-server cluster whose only user is the admin. Raises OSError and StorageError.
 
     Return what its join tokens have to match, since restricting the members counts as a revocation.
@@ -101,9 +99,8 @@ def write_first_state(
         SetUser(admin_name.encode(), settings, exists=False),
         RemoveUser(ANYONE),
         ReserveServerId(1),
+        RestrictMembers(is_restricted=True),
     ]
-    if restricts_members:
-        commands.append(RestrictMembers(is_restricted=True))
     proposals = [Proposal((each,), author=Author(OPERATOR, BY_SERVER)) for each in commands]
     results = store.apply(0, 0, BytesIO(encode_batch(proposals, RELEASED.number)))
     assert all(isinstance(each, int) for each in results), results

@@ -28,6 +28,7 @@ from tests.support.clusters import program_command, program_environment
 from tests.support.ports import free_cluster
 from tests.support.prepared_servers import Site
 from tests.support.processes import Process
+from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_every_sample]
@@ -53,6 +54,9 @@ def url(tmp_path, monkeypatch, released_only):
     command = program_command("fileserver", "--dir", volume, "standalone")
     with Process(command, env=program_environment(), stderr=PIPE, text=True) as process:
         assert any("event=serving " in line for line in process.stderr)
+        # The page warns of unrestricted members, as in a volume of an earlier release.
+        lifted = invoke("fs", "--servers", str(first.client), "--user", "operator", "members", "restrict", "--off")
+        assert lifted.returncode == 0, lifted.stderr
         yield f"http://127.0.0.1:{second.client.port}"
         process.terminate()
 

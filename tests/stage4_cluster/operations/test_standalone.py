@@ -598,3 +598,9 @@ def test_the_webhook_service_of_the_guide_posts_events_across_restarts(set_varia
             assert notify.wait(30) == 0
             assert "docker compose run --rm notify --set-position now" in guide
             subprocess.run(container.in_network(*command, "--set-position", "now"), env=variables, check=True)
+
+
+@pytest.mark.full
+def test_the_admin_cannot_add_a_machine(local_volume):
+    with served(local_volume) as server, server.admin() as admin:
+        assert admin.status()["members_restricted"]
