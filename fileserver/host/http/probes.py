@@ -47,6 +47,7 @@ MEMORY_FULL = "memory is nearly full; files can only be read and deleted until t
 METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 NEEDS_HTTPS = "this port requires TLS: use https:// instead of http://"
 _TEXT: Final = "text/plain; charset=utf-8"
+_MAY_BE_NEEDED: Final = "this server may be needed: ask it directly, from a private network\n"
 _METHODS: Final = "GET, HEAD, OPTIONS"
 RAW_PATHS: Final = frozenset(path.encode() for path in PATHS)
 MINIO_LIVE: Final = b"/minio/health/live"
@@ -101,7 +102,7 @@ def only_readiness(response: Response) -> Response:
     """Return the response to a probe without its explanation."""
     if response.status == HTTPStatus.METHOD_NOT_ALLOWED or not response.body:
         return response
-    texts: dict[int, str] = {HTTPStatus.OK: "ok\n", HTTPStatus.PRECONDITION_FAILED: "this server is needed\n"}
+    texts: dict[int, str] = {HTTPStatus.OK: "ok\n", HTTPStatus.PRECONDITION_FAILED: _MAY_BE_NEEDED}
     return text_response(response.status, texts.get(response.status, "not ready\n"), response.headers)
 
 
@@ -132,13 +133,15 @@ def is_minio_probe(method: str, raw_path: bytes, raw_query: bytes, headers: Mapp
     return not (headers.get("authorization", "").startswith("AWS") or b"Signature=" in raw_query)
 
 
-def respond_as_minio(raw_path: bytes, raw_query: bytes, status: ServerStatus) -> Response:
-    """Return the response to a request that `is_minio_probe`."""
+def respond_as_minio(raw_path: bytes, raw_query: bytes, status: ServerStatus, *, is_public: bool = False) -> Response:
+    """Return the response to a request that `is_minio_probe`. ``is_public`` says that it may be from the internet."""
     headers = {"Cache-Control": "no-store"}
     trouble = why_unhealthy(status)
     if trouble and raw_path != MINIO_LIVE:
         return text_response(HTTPStatus.SERVICE_UNAVAILABLE, f"{trouble}\n", headers)
     if b"/cluster" in raw_path and b"maintenance=true" in raw_query.split(b"&"):
+        if is_public and status.users:  # A true answer would reveal that the cluster can't afford another failure.
+            return text_response(HTTPStatus.PRECONDITION_FAILED, _MAY_BE_NEEDED, headers)
         voters = [server for server in status.servers if server.voter]
         # Only the leader knows who is alive. Others know the version of those to which they are connected.
         if status.role == "leader":

@@ -82,6 +82,6 @@ def test_the_request_after_a_refused_upload(configuration, proxied, headers):
 def test_the_proxy_marks_its_clients_as_external(configuration, proxied):
     pool, _ = proxied
     if configuration.startswith("s3"):
-        assert pool.urlopen("GET", "/minio/health/cluster?maintenance=true").data == b"this server is needed\n"
+        assert b"ask it directly" in pool.urlopen("GET", "/minio/health/cluster?maintenance=true").data
     else:
         assert pool.urlopen("GET", "/quintet/status").status == 401

@@ -54,10 +54,11 @@ class Probes:
     async def answer_as_minio(self, request: Request) -> Response:
         """Return the response to one of MinIO's probes, which come through the S3 port."""
         response = await self.answer(attrs.evolve(request, method="GET", raw_path=b"/status"))
+        is_public = is_external(request.address, request.headers)
         if response.status == HTTPStatus.OK:
             status = ServerStatus.parse(json.loads(cast("bytes", response.body)))
-            response = respond_as_minio(request.raw_path, request.raw_query, status)
-        if response.body and is_external(request.address, request.headers):
+            response = respond_as_minio(request.raw_path, request.raw_query, status, is_public=is_public)
+        if response.body and is_public:
             return only_readiness(response)
         return response
 

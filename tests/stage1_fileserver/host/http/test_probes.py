@@ -30,3 +30,13 @@ def test_live_ready_and_maintenance(status, expected):
     assert [
         respond_as_minio(b"/minio/health/" + name, query, ServerStatus.parse(status)).status for name, query in probes
     ] == expected
+
+
+def test_the_internet_does_not_learn_that_a_server_is_down():
+    def answer(is_alive):
+        status = ServerStatus.parse(status_of("leader", 1, (True, 3), (is_alive, 3)) | {"users": 1})
+        response = respond_as_minio(b"/minio/health/cluster", b"maintenance=true", status, is_public=True)
+        return response.status, response.body
+
+    assert answer(is_alive=True) == answer(is_alive=False)
+    assert answer(is_alive=True)[0] == 412
