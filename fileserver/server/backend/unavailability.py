@@ -30,7 +30,9 @@ def timeout_cause(node: Node) -> NotApplied:
     """Return why a request wasn't answered in time."""
     if node.raft.leader_id is None:
         return election_obstacle(node) or NotApplied(Reason.NO_LEADER)
-    is_behind = node.catching_up.is_far_behind or node.catching_up.look()
+    # A few large entries can take long too. A leader without a majority would have applied all committed ones by now.
+    is_applying = node.raft.is_leader and node.replica.applied_index < node.raft.commit_index
+    is_behind = node.catching_up.is_far_behind or node.catching_up.look() or is_applying
     return NotApplied(Reason.CATCHING_UP if is_behind else Reason.NO_MAJORITY)
 
 
