@@ -10,7 +10,7 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -34,7 +34,12 @@ from fileserver.config.cluster import (
 )
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
-from fileserver.local_cluster.registry import DEFAULT_DIRECTORY_VARIABLE, DIRECTORY_VARIABLE, SERVICE_DIRECTORY
+from fileserver.local_cluster.registry import (
+    DEFAULT_DIRECTORY_VARIABLE,
+    DIRECTORY_VARIABLE,
+    SERVICE_DIRECTORY,
+    is_awaited,
+)
 from fileserver.model.access.join_tokens import JoinToken, pin_of
 from fileserver.setup.directory import SetupError, prepared
 from fileserver.systemd.ownership import handed_back
@@ -258,9 +263,8 @@ def _starter(directory: Path, listen: str | None, outcome: Outcome, *, as_servic
         from fileserver.cli import service_option  # noqa: PLC0415
 
         return partial(service_option.run, service_option.planned(directory, listen), outcome)
-    with suppress(OSError):  # In a container, the first process is the server.
-        if {b"--wait", bytes(directory.absolute())} <= {*Path("/proc/1/cmdline").read_bytes().split(b"\0")}:
-            return partial(print, "the server of this container starts by itself")
+    if is_awaited(directory):
+        return partial(print, "the server of this container starts by itself")
     options = ["--dir", str(directory)]
     if listen:
         options += ["--listen", listen]

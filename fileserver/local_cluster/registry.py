@@ -30,6 +30,7 @@ BACKUP_JOB_DIRECTORY: Final = "/var/lib/quintet-backup"
 """The nightly job's ``XDG_CONFIG_HOME``, which leads to its login."""
 SERVICE_DIRECTORY: Final = Path("/var/lib/quintet")
 SERVICE_CONFIG: Final = Path("/etc/quintet/cluster.json")
+FIRST_PROCESS_COMMAND = Path("/proc/1/cmdline")
 DIRECTORY_VARIABLE: Final = "QUINTET_DIR"
 DEFAULT_DIRECTORY_VARIABLE: Final = "_QUINTET_DEFAULT_DIR"
 """Replaces the service's directory without naming a cluster, so that the tests never touch a real service."""
@@ -113,6 +114,13 @@ def unreadable_service() -> Path | None:
     directory = _service_directory()
     paths = directory, directory / CONTACT_NAME
     return directory if any(os.path.exists(each) and not os.access(each, os.R_OK) for each in paths) else None
+
+
+def is_awaited(directory: Path) -> bool:
+    """Return whether this is a container whose first process runs a directory's server once that is prepared."""
+    with suppress(OSError):
+        return {b"--wait", bytes(directory.absolute())} <= {*FIRST_PROCESS_COMMAND.read_bytes().split(b"\0")}
+    return False
 
 
 def _service_directory() -> Path:

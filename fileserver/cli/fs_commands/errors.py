@@ -18,8 +18,10 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import (
     DIRECTORY_VARIABLE,
+    SERVICE_DIRECTORY,
     USUAL_SERVERS,
     default_servers,
+    is_awaited,
     named_directory,
     unreadable_service,
 )
@@ -45,6 +47,8 @@ def hidden_cluster() -> str | None:
     if directory := unreadable_service():
         advice = "run the command with sudo, or log in with bin/fs login"
         return as_typed(f"you may not read the files of this machine's server in {directory}: {advice}")
+    if is_awaited(SERVICE_DIRECTORY):
+        return "the server of this container isn't running: its log says whether it waits for init or join"
     if (user := os.environ.get("SUDO_USER")) and user != "root":
         return f"sudo hides the login and the clusters of {user}: run the command without sudo, or use --servers"
     return None

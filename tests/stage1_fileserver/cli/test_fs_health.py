@@ -16,6 +16,7 @@ from fileserver.client.operating.members import ANOTHER_SERVER, Members
 from fileserver.client.operating.survey import Row
 from fileserver.client.operating.verdict import Verdict, judge, majority_digest
 from fileserver.config import Address
+from fileserver.local_cluster import registry
 from fileserver.local_cluster.registry import USUAL_SERVERS
 from fileserver.model.health.status import MemberStatus, ServerStatus
 from tests.support.programs import invoke, one_line
@@ -185,6 +186,10 @@ def test_the_advice_when_nobody_answers_depends_on_who_was_asked(monkeypatch, tm
     monkeypatch.setattr(survey, "_status_of", lambda *_, **__: DOWN)
     assert "log in to one with bin/fs login" in advice()
     assert how_to_reach([Address("host", 8080)]).startswith("start the servers")
+    with monkeypatch.context() as container:
+        (tmp_path / "cmdline").write_bytes(b"quintet-fileserver\0--dir\0/var/lib/quintet\0--wait\0")
+        container.setattr(registry, "FIRST_PROCESS_COMMAND", tmp_path / "cmdline")
+        assert "waits for init or join" in advice()
     monkeypatch.setenv("SUDO_USER", "anna")
     assert "sudo hides the login and the clusters of anna" in advice()
     monkeypatch.setattr(os, "access", lambda *_: False)  # Tests may run as root.
