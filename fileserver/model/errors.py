@@ -252,7 +252,8 @@ HAS_LEGAL_HOLD: Final = "has a legal hold"
 """What a server adds to the name in `Reason.PROTECTED`, if it applies."""
 _RELEASE_HOLD: Final = (
     "an admin of the bucket can release that hold through S3, as with "
-    "aws s3api put-object-legal-hold --version-id ID --legal-hold Status=OFF; any other protection has to run out"
+    "aws s3api put-object-legal-hold --bucket BUCKET --key KEY --version-id ID --legal-hold Status=OFF; "
+    "any other protection has to run out"
 )
 _UNLOCK: Final = (
     "As a last resort, the operator can run bin/fs keep PREFIX --unlock, which lifts all protection under the prefix, "

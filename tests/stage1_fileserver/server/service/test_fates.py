@@ -87,7 +87,10 @@ def test_a_refusal_names_the_date_and_keeps_its_reason(root, name):
     assert ask(root, b"delete missing\r\ncas a x").startswith(b"ERR_FILE_NOT_FOUND\r\n")
 
 
-@pytest.mark.parametrize(("is_held", "remedy"), [(True, "--legal-hold Status=OFF"), (False, "wait until that ends")])
+@pytest.mark.parametrize(
+    ("is_held", "remedy"),
+    [(True, "--key KEY --version-id ID --legal-hold Status=OFF"), (False, "wait until that ends")],
+)
 def test_a_refusal_advises_the_narrowest_remedy_first_and_names_the_cost_of_unlocking(root, is_held, remedy):
     version = retain(root, b"conf/a")
     ask(root, b"legal-hold conf/a %d %d" % (version, is_held))
