@@ -98,6 +98,10 @@ def _member(path: Path, summary: Summary) -> _Member:
     return _Member(summary, "" if is_in_future else path.name, path)
 
 
+def _name_a_day_ago() -> str:
+    return time.strftime(_TIME, time.gmtime(time.time() - _DAY_SECONDS))
+
+
 def _of_other_clusters(backups: Sequence[_Member], cluster: SourceCluster, version: int) -> list[_Member]:
     """Return the backups that may not be earlier states of a cluster that has reached this version."""
     is_shared = any(it.summary.cluster.id not in ("", cluster.id) for it in backups)
@@ -220,8 +224,14 @@ class Series:
 
     def recent(self, versions: range) -> Path | None:
         """Return the newest backup from the last day that has one of these versions. This needs no lock."""
-        since = time.strftime(_TIME, time.gmtime(time.time() - _DAY_SECONDS))
+        since = _name_a_day_ago()
         return next((it.path for it in self._members() if it.name > since and it.summary.version in versions), None)
+
+    def count(self, versions: range) -> tuple[int, int]:
+        """Count the backups that have one of these versions: those from the last day, and all. This needs no lock."""
+        names = [it.name for it in self._members() if it.summary.version in versions]
+        since = _name_a_day_ago()
+        return sum(name > since for name in names), len(names)
 
     def _paths(self) -> list[Path]:
         return [path for path in self._directory.iterdir() if _match_name(path.name) and not path.is_symlink()]

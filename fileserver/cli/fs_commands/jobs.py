@@ -41,10 +41,11 @@ from raftnode.network.tls.files import TlsFiles
 _NOT_PASSED_ON: Final = ("--service", "--json", "--to", "--to-ca", "--to-cert", "--auth-file", "--set-position")
 _POLL_SECONDS: Final = 0.5
 _SHOWN_LINES: Final = 20
+_TRIES_PER_DAY: Final = 3
 
 
 def install_backup(
-    cluster: ClusterAccess, directory: Path, then: str | None, *, with_keys: bool, as_json: bool
+    cluster: ClusterAccess, directory: Path, keep: int | None, then: str | None, *, with_keys: bool, as_json: bool
 ) -> None:
     """Install the present command as the nightly job, and wait for its first backup. Otherwise end the program."""
     with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
@@ -64,6 +65,8 @@ def install_backup(
         if not has_run and _is_saving_cluster(job, access):  # Earlier releases and interrupted commands left no record.
             write_durably(record, subject)
             has_run = True
+        if then and keep and not has_run and service.has_failed(unit):
+            _refuse_costly_retry(unit, directory, keep, access.version)
         recent = _recent_backup(directory, access.version) if has_run else None
         is_running = service.state(unit).is_starting
         if _is_in_place(job, [access]):
@@ -107,10 +110,28 @@ def _is_saving_cluster(job: jobs.Job, access: JobAccess) -> bool:
 
 
 def _recent_backup(directory: Path, version: int) -> Path | None:
-    """Return a backup from the last day, unless the cluster was restored since, which skips many versions."""
+    """Return a backup of this cluster from the last day."""
     with suppress(OSError):  # The directory may be gone, or on a share that shuts root out.
-        return Series(directory, warn).recent(range(version - SKIPPED_VERSIONS + 1, version + 1))
+        return Series(directory, warn).recent(_versions_since_restore(version))
     return None
+
+
+def _versions_since_restore(version: int) -> range:
+    """Return the versions that a cluster's own backups can have, since a restore skips many."""
+    return range(version - SKIPPED_VERSIONS + 1, version + 1)
+
+
+def _refuse_costly_retry(unit: str, directory: Path, keep: int, version: int) -> None:
+    """Keep a playbook that retries a failing ``--then`` from replacing the earlier nights' backups with today's."""
+    try:
+        recent, total = Series(directory, warn).count(_versions_since_restore(version))
+    except OSError:
+        return
+    if _TRIES_PER_DAY <= recent < keep <= total:
+        fail(
+            f"nothing was changed: the job has failed, and {recent} of its backups are less than a day old, so another "
+            f"try would make --keep remove an older one. Correct the cause in `journalctl -u {unit}`, and raise --keep"
+        )
 
 
 def install_mount(

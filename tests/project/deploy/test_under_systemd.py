@@ -580,10 +580,15 @@ def test_a_new_cluster_is_restored_from_the_nightly_jobs_copy_off_site(make_mach
     before = last_backup()
     done = office.attempt(installing)  # There is no repository yet.
     assert (done.returncode, "Is there a repository" in done.stderr, last_backup()) == (5, True, before), done.stderr
+    office.run(f"cp -a /backups/quintet/latest/ /backups/quintet/2020-01-01T020000Z; {installing} || true")
+    done = office.attempt(installing.replace("--keep 30", "--keep 4"))
+    assert (done.returncode, "raise --keep" in done.stderr) == (2, True), done.stderr
+    office.run("rm -r /backups/quintet/2020-01-01T020000Z")
     office.run(creating)
     assert "bytes are new" in office.run(installing)
     assert last_backup() > before
     assert json.loads(office.run(f"{installing} --json")) == {"changed": False}
+    assert "--then true" in office.attempt(BACKUP).stderr
 
     office.run(f"{OPERATOR} write shop/paint emerald; systemctl start quintet-backup")
     log = office.run("journalctl --all --unit quintet-backup")

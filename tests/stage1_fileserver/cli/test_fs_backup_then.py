@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.backup.series import locked_series
+from fileserver.cli.fs_commands.jobs import _refuse_costly_retry
 from fileserver.client import Client
 from fileserver.config import Address
 from tests.support.clusters import program_command, program_environment
@@ -120,3 +121,15 @@ def test_a_signal_stops_the_commands_children_and_unlocks_the_directory(
         assert backup.wait() == -signal.SIGTERM
     with locked_series(tmp_path, print):
         assert (last_backup(alone), backups_in(tmp_path)) == (None, 1)
+
+
+def test_retries_of_a_failed_job_do_not_displace_earlier_nights(fs: Run, tmp_path: Path) -> None:
+    version = int(fs("write", "a", "red").stdout)
+    fs("backup", "--into", tmp_path)
+    (tmp_path / "latest").resolve().rename(tmp_path / "2020-01-01T020000Z")
+    for total in 1, 2, 3:
+        _refuse_costly_retry("unit", tmp_path, total, version)
+        fs("backup", "--into", tmp_path, "--then", "false")
+    with pytest.raises(SystemExit, match="2"):
+        _refuse_costly_retry("unit", tmp_path, 4, version)
+    _refuse_costly_retry("unit", tmp_path, 5, version)

@@ -116,7 +116,7 @@ def backup(
         if service:
             from fileserver.cli.fs_commands import jobs  # noqa: PLC0415 - it takes time, and few need it
 
-            jobs.install_backup(cluster, into, then, with_keys=with_keys, as_json=as_json)
+            jobs.install_backup(cluster, into, keep, then, with_keys=with_keys, as_json=as_json)
         else:
             _back_up_into(cluster, into, keep, then, query, as_json=as_json)
         return
