@@ -15,6 +15,7 @@ from typing import Final, NoReturn
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError
 from fileserver.client.sync.get import Get
 from fileserver.client.sync.losses import ClusterReplacedError
+from fileserver.client.sync.origin import confirm_origin, remember_origin
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Transfer
 from fileserver.client.watches.grace import GracePeriod
@@ -50,6 +51,7 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
     """
     watch: AsyncWatch | None = None
     is_first = True
+    must_check_origin = transfer.rules.deletes
     try:
         while True:
             is_complete = False
@@ -57,7 +59,12 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
             try:
                 if watch is None:  # Begin before the listing, so that no change falls in between.
                     watch = await _begin_watch(transfer)
+                if must_check_origin:
+                    await confirm_origin(transfer)
                 is_complete = await get.run()
+                must_check_origin = False
+                if transfer.rules.deletes:
+                    remember_origin(transfer)
             except ClusterReplacedError:
                 raise
             except NoSuchFileError as error:

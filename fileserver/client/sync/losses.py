@@ -40,7 +40,8 @@ class Losses:
             raise ClusterReplacedError(
                 f"nothing was deleted: the addresses now lead to another cluster ({found}, not "
                 f"{client.first_cluster_id}), as after a restore. The local files may be the only copies, so save "
-                "those that you need, and then run this command again; --dry-run in place of --follow lists its changes"
+                "those that you need, and then run this command once with --yes; --dry-run in place of --follow lists "
+                "its changes"
             )
 
     async def update(self, remote: RemoteTree) -> None:

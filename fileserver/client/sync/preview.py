@@ -14,12 +14,12 @@ from fileserver.client.sync.report import Action
 from fileserver.client.sync.transfer import Transfer
 
 
-async def replaced_files(transfer: Transfer) -> list[bytes]:
-    """Return the paths of the existing local files that ``get`` would overwrite."""
+async def replaced_files(transfer: Transfer, *, includes_deleted: bool = False) -> list[bytes]:
+    """Return the paths of the existing local files that ``get`` would overwrite, and optionally delete."""
     if not any(os.path.lexists(os.path.join(transfer.directory.path, root)) for root in transfer.roots):
         return []
     report = _Downloads()
-    rules = attrs.evolve(transfer.rules, is_dry_run=True, deletes=False)
+    rules = attrs.evolve(transfer.rules, is_dry_run=True, deletes=includes_deleted)
     with closing(transfer.directory):
         await Get(attrs.evolve(transfer, report=report, rules=rules), follows=False).run()
     local_paths = (transfer.whole_paths(path, is_put=False)[1] for path in report.paths)
@@ -27,7 +27,7 @@ async def replaced_files(transfer: Transfer) -> list[bytes]:
 
 
 class _Downloads:
-    """A `Report` that only records what is downloaded. The real run reports the rest."""
+    """A `Report` that only records what is changed. The real run reports the rest."""
 
     def __init__(self) -> None:
         self.paths: Final[list[bytes]] = []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 from collections.abc import Iterator
@@ -30,11 +31,17 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[testing
 @pytest.fixture
 def follower(cluster: testing.Cluster) -> Iterator[Process]:
     """A follower of ``f/``, which appends the local names to ``seen`` after each pass."""
+    with following(cluster) as process:
+        names_with("old", process)
+        yield process
+
+
+@contextmanager
+def following(cluster: testing.Cluster, *options: str) -> Iterator[Process]:
     command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", cluster.servers[0]]
-    command += ["get", "f/", "out", "--follow", "--delete", "--exec", "echo $(ls out) >> seen"]
+    command += ["get", "f/", "out", "--follow", "--delete", *options, "--exec", "echo $(ls out) >> seen"]
     Path("seen").touch()
     with Path("errors").open("wb") as errors, Process(command, stderr=errors) as process:
-        names_with("old", process)
         yield process
         process.terminate()
 
@@ -114,6 +121,35 @@ def test_a_restored_cluster_stops_the_follower(cluster: testing.Cluster, followe
         assert invoke("fs", "--servers", cluster.servers[0], "restore", "saved").returncode == 0
         write(cluster, "later")
     assert_stops(follower, {"old", "recent"})
+
+
+@pytest.mark.linux("extended attributes")
+def test_a_restarted_follower_remembers_its_cluster(cluster: testing.Cluster) -> None:
+    try:
+        os.setxattr(".", "user.probe", b"")
+    except OSError:
+        pytest.skip("the temporary directory has no extended attributes")
+    assert invoke("fs", "--servers", cluster.servers[0], "backup", "saved").returncode == 0
+    write(cluster, "recent")
+    with following(cluster) as first:
+        names_with("recent", first)
+    erase_disk(cluster)
+    assert invoke("fs", "--servers", cluster.servers[0], "restore", "saved").returncode == 0
+    write(cluster, "later")
+    with following(cluster) as restarted:
+        assert_stops(restarted, {"old", "recent"})
+    with following(cluster, "--yes") as accepting:
+        assert names_with("later", accepting) == {"old", "later"}
+
+    with Client(cluster.servers) as client:
+        client.rename("f/later", "f/renamed")
+    with following(cluster) as restarted:
+        assert names_with("renamed", restarted) == {"old", "renamed"}
+
+    os.setxattr("out", "user.quintet.cluster", b"earlier")
+    write(cluster, "added")
+    with following(cluster) as losing_nothing:
+        assert names_with("added", losing_nothing) == {"old", "renamed", "added"}
 
 
 def test_no_kind_of_removal_is_mistaken_for_a_loss(cluster: testing.Cluster, follower: Process) -> None:

@@ -1,0 +1,49 @@
+"""Remembers which cluster a directory follows, because a supervisor restarts a follower that has stopped at another.
+
+The id is an extended attribute of the directory. A file would show up in the user's tree, and ``put`` would upload it.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Final
+
+from fileserver.client.sync.preview import replaced_files
+from fileserver.client.sync.transfer import Transfer
+
+_ATTRIBUTE: Final = "user.quintet.cluster"
+
+
+async def confirm_origin(transfer: Transfer) -> None:
+    """Return only if the directory has followed no other cluster, would lose no file, or the user accepts the loss."""
+    former = _recall(transfer)
+    present = transfer.client.first_cluster_id
+    if not former or former == present:
+        return
+    paths = sorted(map(os.fsdecode, await replaced_files(transfer, includes_deleted=True)))
+    if not paths:
+        return
+    files = "1 local file" if len(paths) == 1 else f"{len(paths):,} local files"
+    loss = (
+        f"{os.fsdecode(transfer.directory.path)} has followed the cluster {former}, but the addresses now lead to "
+        f"another cluster, as after a restore. This deletes or replaces {files}, such as {paths[0]}, of which there "
+        "may be no other copy"
+    )
+    transfer.report.confirm_loss(loss, paths)
+
+
+def remember_origin(transfer: Transfer) -> None:
+    """Note the present cluster on the directory, if the file system can."""
+    present = transfer.client.first_cluster_id
+    if present and hasattr(os, "setxattr") and _recall(transfer) != present:
+        with suppress(OSError):
+            os.setxattr(transfer.directory.path, _ATTRIBUTE, present.encode())
+
+
+def _recall(transfer: Transfer) -> str | None:
+    if hasattr(os, "getxattr"):
+        with suppress(OSError):
+            noted: bytes = os.getxattr(transfer.directory.path, _ATTRIBUTE)
+            return noted.decode(errors="replace")
+    return None
