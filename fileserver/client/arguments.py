@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
-from fileserver.client.results import EscapedText, LiteralPath, has_escapes, returned_text
+from fileserver.client.results import EscapedBytes, EscapedText, LiteralPath, has_escapes, returned_text
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
@@ -153,6 +153,8 @@ def name_of(path: AnyName) -> str:
     """Return the name of the file with this path. They differ only in white space, control characters and ``%``."""
     if isinstance(path, os.PathLike):
         path = encode_path(path)
+    elif isinstance(path, EscapedText | EscapedBytes):  # The client has returned this as a name.
+        path = names.path_of(encode_name(path))
     return returned_text(names.name_of(path.encode() if isinstance(path, str) else path).decode())
 
 

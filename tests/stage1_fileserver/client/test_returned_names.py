@@ -95,6 +95,9 @@ def test_the_name_in_an_error_finds_its_file(client, path):
             call()
         assert client.read(pickle.loads(pickle.dumps(caught.value)).name).text == path
     assert client.read(name_of(path)).text == path
+    info = client.info(name_of(path))
+    for returned in info.name, info.text_name, info.path, name_of(path):
+        assert client.read(name_of(returned)).text == path
 
 
 def _in_transaction(client, text):
