@@ -56,11 +56,11 @@ class _Statement(NamedTuple):
     """The text of `resources`."""
 
     def covers(self, action: str, resource: str, prefix: str | None) -> bool:
-        if not (self._covers_action(action) and _matches(self.resources, resource)):
+        if not (self.covers_action(action) and _matches(self.resources, resource)):
             return False
         return all(prefix is not None and _matches(each, prefix) for each in self.conditions)
 
-    def _covers_action(self, action: str) -> bool:
+    def covers_action(self, action: str) -> bool:
         if _matches(self.actions, action):
             return True
         return not self.allows and action in _PLAIN_FORMS and _matches(self.actions, _PLAIN_FORMS[action])
@@ -108,8 +108,10 @@ def parse_session_policy(text: str) -> SessionPolicy:
     found = document.get("Statement")
     if not found:
         raise _refusal("It needs at least one Statement. For a key with all of its parent's rights, leave out Policy")
-    statements = map(_parse_statement, found if isinstance(found, list) else [found])
-    return SessionPolicy(tuple(each for each in statements if each is not None))
+    parsed = map(_parse_statement, found if isinstance(found, list) else [found])
+    statements = tuple(each for each in parsed if each is not None)
+    _check_denied_folders([each for each in statements if not (each.allows or each.conditions)])
+    return SessionPolicy(statements)
 
 
 def _parse_statement(found: object) -> _Statement | None:
@@ -184,6 +186,21 @@ def _check_denial_can_apply(action: str, statement: _Statement) -> None:
     elif all("/" in arn for arn in statement.arns) and all(map(_is_listing, filter(matches, AMAZON_ACTIONS))):
         advice = f"such as {ARN}bucket. To deny only some listings, add a Condition on {_PREFIX_KEY}"
         raise _refusal(f"The Action {_shown(action)} of a Deny needs a bucket as its Resource, {advice}")
+
+
+def _check_denied_folders(denials: list[_Statement]) -> None:
+    """Refuse a Deny of ``folder/``, which matches only the folder's marker, unless the objects in it are denied too."""
+    for denial in denials:
+        folders = [arn for arn in denial.arns if arn.endswith("/") and not arn.endswith("*/")]
+        if not folders:
+            continue
+        actions = [each for each in AMAZON_ACTIONS if _is_for_objects(each) and _matches(denial.actions, each)]
+        for folder in folders:
+            inner_object = _example_key(f"{folder}*", "")
+            covering = [each for each in denials if _matches(each.resources, inner_object)]
+            if not all(any(each.covers_action(action) for each in covering) for action in actions):
+                advice = f"write {_shown(folder + '*')}"
+                raise _refusal(f"The Resource {_shown(folder)} of a Deny covers no object in that folder: {advice}")
 
 
 def _is_of_other_service(action: str) -> bool:

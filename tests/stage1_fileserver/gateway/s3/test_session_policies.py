@@ -161,6 +161,24 @@ def test_a_denial_that_confuses_a_bucket_with_its_objects_is_refused(actions, wr
     assert policy_of(deny(actions, [ARN + wrong, ARN + right]), deny("s3:*", ARN + wrong)).statements
 
 
+@pytest.mark.parametrize("path", ["b/", "b/private/", "b/*/private/", "b/${*}x/"])
+def test_a_denial_of_a_folder_without_its_objects_is_refused(path):
+    folder = ARN + path
+    for action in "s3:GetObject", "s3:*":
+        with pytest.raises(S3Error, match=r"MalformedPolicyDocument.*covers no object in that folder: write .*/\*'"):
+            policy_of(allow(), deny(action, [folder, f"{ARN}other/*"]))
+    with pytest.raises(S3Error, match="covers no object in that folder"):
+        policy_of(deny("s3:GetObject", folder), deny("s3:DeleteObject", "*"))
+    assert policy_of(deny("s3:GetObject", [folder, f"{folder}*"])).statements
+    assert policy_of(deny("s3:GetObject", folder), deny("s3:GetObject", f"{ARN}b/*")).statements
+    assert policy_of(deny("s3:ListBucket", [folder, f"{ARN}b"]), allow("s3:PutObject", folder)).statements
+
+
+def test_a_denial_of_all_folder_markers_is_accepted():
+    policy = policy_of(allow(), deny("s3:PutObject", f"{ARN}b/*/"))
+    assert [policy.allows("s3:PutObject", ARN + path) for path in ("b/a/", "b/a/k")] == [False, True]
+
+
 def test_a_denial_of_objects_by_a_listings_prefix_is_refused():
     condition = {"Condition": {"StringLike": {"s3:prefix": "private/*"}}}
     with pytest.raises(S3Error, match=r"MalformedPolicyDocument.*GetObject.*only listings"):

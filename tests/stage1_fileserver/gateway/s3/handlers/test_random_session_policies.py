@@ -77,7 +77,8 @@ def random_statement(random):
         statement["Condition"] = {each: {key: one_or_more(random, prefix)} for each in operators}
     if effect == "Deny":  # Each of its actions needs a resource of its kind, and only listings have a prefix.
         resources = statement["Resource"] if isinstance(statement["Resource"], list) else [statement["Resource"]]
-        statement["Resource"] = [*resources, f"{ARN}unused", f"{ARN}unused/*"]
+        contents = [f"{each}*" for each in resources if each.endswith("/")]  # A folder alone is refused.
+        statement["Resource"] = [*resources, *contents, f"{ARN}unused", f"{ARN}unused/*"]
         if operators:
             statement["Action"] = "s3:List*"
     return statement
