@@ -316,9 +316,12 @@ class Client:
         """
         return run(self._core.rename(name, target))
 
-    def rename_all(self, prefix: AnyName, target: AnyName) -> int:
-        """Replace a prefix in the names of up to 5,000 files at one instant, and return their number."""
-        return run(self._core.rename_all(prefix, target))
+    def rename_all(self, prefix: AnyName, target: AnyName, *, allow_loss: bool = False) -> int:
+        """Replace a prefix in the names of up to 5,000 files at one instant, and return their number.
+
+        Without ``allow_loss``, taking files out of a locked rule or Object Lock raises DataLossError.
+        """
+        return run(self._core.rename_all(prefix, target, allow_loss=allow_loss))
 
     def delete_all(self, prefix: AnyName) -> int:
         """Delete up to 5,000 files with a prefix, such as ``"shop/"`` or ``"shop*"``, at one instant.

@@ -190,8 +190,8 @@ class Blocking(Way):
     def purge_all(self, prefix):
         self.call("purge_all", prefix)
 
-    def rename_all(self, folder, target):
-        self.call("rename_all", folder, target)
+    def rename_all(self, folder, target, *switches):
+        self.call("rename_all", folder, target, **dict.fromkeys(switches, True))
 
     def revert_all(self, folder, version, *switches):
         self.call("revert_all", folder, int(version), **dict.fromkeys(switches, True))
@@ -445,8 +445,9 @@ class Http(Gateway):
     def delete_all(self, folder):
         self._ask("DELETE", f"/files?prefix={quote(folder)}")
 
-    def rename_all(self, folder, target):
-        self.rename(folder, target)
+    def rename_all(self, folder, target, *switches):
+        query = "".join(f"?{each}=1" for each in switches)
+        self._ask("MOVE", f"/files/{quote(folder)}{query}", Destination=f"/files/{quote(target)}")
 
     def revert_all(self, folder, version, *switches):
         self._ask("POST", f"/revert?prefix={quote(folder)}&at={version}" + "".join(f"&{each}=1" for each in switches))

@@ -1,4 +1,4 @@
-"""The settings that a folder leaves behind or gains when it moves, for ``bin/fs mv`` and the web page.
+"""The settings that a folder leaves behind or gains when it moves, for ``bin/fs mv``, ``rename_all`` and HTTP.
 
 A setting is left behind if it applies to some of the folder's names, and no equal one applies to their new names. So it
 can belong to the folder, to a prefix within it, or to a prefix around it. What a move adds is what the move back would
@@ -8,19 +8,21 @@ leave behind.
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
 from fileserver.client.access.prefix_settings import PrefixSettings, read_settings
-from fileserver.client.core.messages import expect
+from fileserver.client.core.messages import expect, files_in
+from fileserver.client.errors import DataLossError, DeniedError
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.history.past import AnySession
+from fileserver.client.history.rules import list_rules
 from fileserver.model.access.users import GET, LEVELS, Rights, is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import path_of, up_to_slash
-from fileserver.model.queries import GetBucket
+from fileserver.model.queries import GetBucket, ListFiles
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
 
 _CORS: Final = "cors"
@@ -86,6 +88,27 @@ async def find_left_behind(session: AnySession, moves: Sequence[Move]) -> LeftBe
         for find in (_permissions_of_anyone, _public_access, _lifecycle_rules):
             added += find(settings, back)
     return LeftBehind([*dict.fromkeys(found)], [*dict.fromkeys(added)], settings.sees_all)
+
+
+def describe_lost_protection(settings: Iterable[Setting]) -> str:
+    """Return a clause that names the protection among some settings; empty if they include none."""
+    protections = " and ".join(setting.text for setting in settings if setting.is_protection)
+    return protections and f"this takes files out of the protection of {protections}"
+
+
+async def refuse_lost_protection(session: AnySession, move: Move) -> None:
+    """Raise DataLossError if a move would take files out of a locked rule or Object Lock. This usually asks once."""
+    try:
+        rules = (await list_rules(session, move.source)).rules
+        if not any(rule.protection.is_locked_for(rule.prefix) or rule.protection.has_object_lock for rule in rules):
+            return
+        if not files_in(await session.call(ListFiles(move.source, limit=1))):
+            return
+        found = await find_left_behind(session, [move])
+    except DeniedError:  # The move is about to be denied too, with a better message.
+        return
+    if loss := describe_lost_protection(found.settings):
+        raise DataLossError(loss, [path_of(move.source).decode(errors="replace")])
 
 
 async def _read_documents(

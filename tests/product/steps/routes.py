@@ -40,7 +40,11 @@ def rename_all(world, way, folder, target):
         new_name = target + name.removeprefix(folder)
         changes[new_name] = world.derived(file)
     intent = Intent(changes, may_fail=may_split_database(world.model.tree))
-    world.expect(world.via(way, "rename_all", world.top + folder, world.top + target), intent)
+    result = world.via(way, "rename_all", world.top + folder, world.top + target)
+    if "out of the protection" in result.errors:
+        require(world.model.protection.is_used, "a loss of protection is announced, although nothing is protected")
+        result = world.via(way, "rename_all", world.top + folder, world.top + target, "allow_loss")
+    world.expect(result, intent)
 
 
 @step(opens=True)

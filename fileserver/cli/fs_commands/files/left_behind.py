@@ -14,7 +14,7 @@ from fileserver.cli.fs_commands.confirmation import confirm, confirm_loss
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import one_line
 from fileserver.client import BadRequestError, Client
-from fileserver.client.access.left_behind import Move, Setting, find_left_behind
+from fileserver.client.access.left_behind import Move, Setting, describe_lost_protection, find_left_behind
 from fileserver.client.access.leftovers import find_leftovers, remove_leftovers
 from fileserver.client.session import run
 
@@ -34,10 +34,9 @@ def confirm_left_behind(client: Client, moves: Sequence[tuple[bytes, bytes]], *,
         _warn(heading, found.settings, is_complete=found.is_complete)
     if found.added:
         _warn("under the new name, these settings will publish or expire the moved files", found.added)
-    if protections := [setting.text for setting in found.settings if setting.is_protection]:
-        loss = one_line(f"this takes files out of the protection of {' and '.join(protections)}", sys.stderr)
+    if loss := describe_lost_protection(found.settings):
         remedy = "protect the new name in the same way first"
-        confirm_loss(loss, "Move anyway?", yes=yes, is_dry_run=is_dry_run, remedy=remedy)
+        confirm_loss(one_line(loss, sys.stderr), "Move anyway?", yes=yes, is_dry_run=is_dry_run, remedy=remedy)
     elif not is_dry_run:
         confirm("Move anyway?", yes=yes)
 

@@ -465,7 +465,7 @@ class _Job:
                 self._change_by_names(pairs)
         else:
             if self._action == "move":
-                self._client.rename_all(selection.prefix, selection.target)
+                self._client.rename_all(selection.prefix, selection.target, allow_loss=True)  # `mv` has asked.
             else:
                 self._client.delete_all(selection.prefix)
             self._done.extend(pairs)

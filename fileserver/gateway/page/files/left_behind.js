@@ -12,14 +12,20 @@ function inPageTerms(text) {
   return text.replace(/^the locked retention rule/, "protected versioning").replace(/^the retention rule/, "versioning");
 }
 
-/** Return whether to make some moves. If folders would lose settings, become public or expire, say so and ask. */
+/**
+ * If folders would lose settings, become public or expire, say so and ask.
+ *
+ * @returns the paths of the folders that may lose settings; null if the user declines the moves
+ */
 export async function confirmLeavingSettings(files, moves) {
   const lost = [];
   const added = [];
+  const losing = new Set();
   let isComplete = true;
   for (const { path, to } of moves.filter(({ isFolder }) => isFolder)) {
     const found = await files.leftBehind(path, to);
     lost.push(...found.settings);
+    if (found.settings.length > 0) losing.add(path);
     added.push(...(found.added ?? [])); // During an upgrade, a server of the previous release may answer.
     isComplete &&= found.is_complete;
   }
@@ -32,9 +38,9 @@ export async function confirmLeavingSettings(files, moves) {
       !isComplete && "There may be others that only an admin can see.",
     );
   }
-  if (parts.length === 0) return true;
+  if (parts.length === 0) return losing;
   const title = added.length > 0 ? "Apply the settings of the new path?" : "Leave these settings behind?";
-  return confirmDanger(title, "Move anyway", parts);
+  return (await confirmDanger(title, "Move anyway", parts)) ? losing : null;
 }
 
 function listOf(settings) {

@@ -114,10 +114,11 @@ async function filesReplacedBy(files, { path, isFolder, to }) {
 
 /** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */
 async function execute(page, moves, describe) {
-  if (!(await attempt(() => confirmLeavingSettings(page.files, moves)))) return false;
+  const losing = await attempt(() => confirmLeavingSettings(page.files, moves));
+  if (!losing) return false;
   const periods = [];
   const moveOne = async (each, canReplace) => {
-    const version = await page.files.move(each.path, each.to, canReplace);
+    const version = await page.files.move(each.path, each.to, canReplace, losing.has(each.path));
     periods.unshift(version === null ? null : periodOf(version, [each.path, each.to]));
     follow(page, each);
   };

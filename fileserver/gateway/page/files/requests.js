@@ -206,9 +206,9 @@ export class Files {
    * @returns a version of the transaction; null if that isn't known
    * @throws {Conflict} something has that path already
    */
-  async move(from, to, canReplace) {
+  async move(from, to, canReplace, allowsLoss) {
     const witness = from.endsWith("/") ? await this.#first(from) : undefined;
-    const answer = await this.#servers.request(fileTarget(from), {
+    const answer = await this.#servers.request(fileTarget(from, { allow_loss: allowsLoss || null }), {
       method: "MOVE",
       headers: { ...this.clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
       accept: [404, 412],

@@ -6,6 +6,7 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
+from fileserver.client.access.left_behind import Move, refuse_lost_protection
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.explicit_prefixes import explicit_prefix
 from fileserver.client.selection.journals import check_prefix
@@ -27,10 +28,12 @@ from fileserver.model.queries import ListFiles
 _DELETED: Final = Outcome(Shape.FILE_COUNT, HTTPStatus.NO_CONTENT)
 
 
-async def move(request: Request, upstream: Upstream, folder: Name, target: Name) -> Response:
+async def move(request: Request, upstream: Upstream, folder: Name, target: Name, *, allows_loss: bool) -> Response:
     """Rename a folder. Unlike in WebDAV, overwriting a folder keeps those of its files that aren't replaced."""
     refuse_conditions(request.headers)
     overwrites = may_overwrite(request)
+    if not allows_loss:
+        await refuse_lost_protection(upstream, Move(folder, target))
     try:
         return await _rename(upstream, RenameAll(folder, target, merges=False), HTTPStatus.CREATED)
     except VersionError:

@@ -8,7 +8,14 @@ from urllib.parse import quote
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.selection.journals import check_file, guards_for
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
+from fileserver.gateway.rest.arguments import (
+    author,
+    checked_name,
+    destination,
+    file_and_parameters,
+    may_overwrite,
+    switch,
+)
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.routes import folders
@@ -23,16 +30,19 @@ from fileserver.model.names import path_of
 
 async def move(request: Request, upstream: Upstream) -> Response:
     """Rename a file, or a folder if the path ends in a slash."""
-    name, target = _names(request)
+    name, given = file_and_parameters(request, "allow_loss")
+    allows_loss = switch(given, "allow_loss")
+    target = _target(request, name)
     upstream.author = author(request)
     if name.endswith(b"/"):
-        return await folders.move(request, upstream, name, target)
+        return await folders.move(request, upstream, name, target, allows_loss=allows_loss)
     return await _transfer(request, upstream, Rename(name, target))
 
 
 async def copy(request: Request, upstream: Upstream) -> Response:
     """Copy a file."""
-    name, target = _names(request)
+    name, _ = file_and_parameters(request)
+    target = _target(request, name)
     if name.endswith(b"/"):
         raise Problem(
             HTTPStatus.BAD_REQUEST, as_typed("COPY takes one file; copy the files of a folder, or use bin/fs cp -r")
@@ -41,9 +51,8 @@ async def copy(request: Request, upstream: Upstream) -> Response:
     return await _transfer(request, upstream, Copy(name, target))
 
 
-def _names(request: Request) -> tuple[Name, Name]:
-    """Return the source and the target. A folder's target is a folder too. Raises Problem."""
-    name, _ = file_and_parameters(request)
+def _target(request: Request, name: Name) -> Name:
+    """Return the target for a source. A folder's target is a folder too. Raises Problem."""
     path = destination(request)
     if path and name.endswith(b"/"):
         path = path.removesuffix(b"/") + b"/"
@@ -53,7 +62,7 @@ def _names(request: Request) -> tuple[Name, Name]:
     if target.endswith(b"/") and not name.endswith(b"/"):
         example = quote(path_of(target + name.rpartition(b"/")[2]))
         raise Problem(HTTPStatus.BAD_REQUEST, f"Destination is a folder; add the file's name, as in /files/{example}")
-    return name, target
+    return target
 
 
 async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy) -> Response:

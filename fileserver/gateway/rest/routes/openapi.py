@@ -454,12 +454,12 @@ def _without_content(operation: Json) -> Json:
     return operation | {"responses": responses}
 
 
-def _transfer(summary: str, *headers: str) -> Json:
+def _transfer(summary: str, *headers: str, switches: tuple[str, ...] = ()) -> Json:
     responses = {
         "201": _empty("The destination is new.", *headers),
         "204": _empty("The destination existed.", *headers),
     }
-    parameters = ("Destination", "Overwrite", *_CONDITIONS, "Client-Name")
+    parameters = ("Destination", "Overwrite", *switches, *_CONDITIONS, "Client-Name")
     return _change(summary, responses, "404", "409", "412", "504", "507", parameters=parameters)
 
 
@@ -599,7 +599,9 @@ _OPERATIONS: Final[Json] = {
         *("404", "412", "504"),
         parameters=(*_CONDITIONS, "Client-Name"),
     ),
-    "MOVE /files/{name} moveFile": _transfer("Rename a file, or a folder if the path ends in /", "ETag", "File-Count"),
+    "MOVE /files/{name} moveFile": _transfer(
+        "Rename a file, or a folder if the path ends in /", "ETag", "File-Count", switches=("allow_loss",)
+    ),
     "COPY /files/{name} copyFile": _transfer("Copy a file", "ETag"),
     "POST /transaction runTransaction": _change(
         "Apply all steps at one instant, or none",
@@ -801,7 +803,8 @@ _DETAILS: Final = {
     "deleteFile": "A conditional request returns the file's mode in File-Mode.",
     "moveFile": (
         "Conditions apply to the source, which must then be a file. A folder is merged into an existing one, where it "
-        "replaces the files of the same name. 409 means that a SQLite database would be separated from its journal."
+        "replaces the files of the same name. 409 means that a SQLite database would be separated from its journal. "
+        "Taking a folder out of a locked rule or Object Lock needs `allow_loss`."
     ),
     "copyFile": "Conditions apply to the source. The copy never expires. 409 is as for MOVE.",
     "runTransaction": (

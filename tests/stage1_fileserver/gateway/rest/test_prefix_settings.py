@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from fileserver.client import Client
+from fileserver.client import Client, DataLossError
 from tests.support.gateway import Web
 from tests.support.programs import invoke, typed
 from tests.support.s3_clients import s3_client
@@ -341,6 +341,29 @@ def test_mv_asks_before_a_folder_loses_its_protection(site):
     assert (done.returncode, len([*map(json.loads, done.stdout.splitlines())])) == (0, 3)
     assert done.stderr.decode().splitlines()[1:3] == [f"  {LOCKED}", "  and possibly others that only an admin can see"]
     assert [each.path for each in site.root.list("moved/")] == ["moved/a/1", "moved/b/1", "moved/c/1", "moved/file"]
+
+
+@pytest.mark.parametrize("bucket", ["backups", "vault"])
+def test_python_and_http_need_consent_before_a_folder_loses_its_protection(site, bucket):
+    def move(source, target, query=""):
+        web = Web(site.server.address(port="http").port, 0)
+        authorization = f"Bearer root.{site.tokens['root']}"
+        return web("MOVE", f"/files/{source}{query}", Authorization=authorization, Destination=f"/files/{target}")
+
+    first, second, outside = f"{bucket}/first/", f"{bucket}/second/", f"left-{bucket}/"
+    assert site.root.rename_all(first, outside) == 0
+    site.root.write(f"{first}1", b"")
+    with pytest.raises(DataLossError, match="out of the protection"):
+        site.root.rename_all(first, outside)
+    refused = move(first, outside)
+    assert (refused.status, refused.json["would_lose"]) == (400, [first])
+
+    assert move(first, second).status == 201
+    assert site.root.rename_all(second, first) == 1
+    assert site.root.rename_all(first, outside, allow_loss=True) == 1
+    assert move(outside, first).status == 201
+    assert move(first, outside, "?allow_loss=true").status == 201
+    site.root.delete(f"{outside}1")
 
 
 def test_mv_asks_no_script_that_was_started_on_a_terminal(site):
