@@ -107,6 +107,10 @@ class Remote:
         """Return the reply to a request."""
         return self.perform(partial(self.session.call, request))
 
+    def sleep(self, seconds: float) -> Awaitable[None]:
+        """Pause between requests; see `AnySession`."""
+        return self.driver.sleep(seconds)
+
     async def perform(self, send: Send) -> Reply:
         """Return the reply that a function gets from the session."""
         started_at = self.driver.now()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import json
 import os
 import resource
 import sqlite3
@@ -18,7 +19,9 @@ from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from tests.support.clusters import noise
 from tests.support.mounts import Mounted, error_of, until
 from tests.support.programs import invoke
+from tests.support.s3_clients import s3_client
 from tests.support.standalone import standalone_server
+from tests.support.without_raft import server_without_raft
 
 DATE_NS = 1_600_000_000_123_456_789
 
@@ -213,3 +216,19 @@ def test_a_database_that_outgrows_its_quota_stays_intact(a, b, client, folder, p
         assert database.execute("pragma integrity_check").fetchone() == ("ok",)
         (found,) = database.execute("select count(*) from rows").fetchone()
     assert committed - ("normal" in pragma) <= found <= committed  # Without fsync, the last commit may be lost.
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("address")
+def test_a_new_bucket_inherits_no_policy(tmp_path):
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/*"}
+    with server_without_raft() as server, s3_client(server.address(port="s3").port, "any", "any") as s3:
+        s3.create_bucket(Bucket="site")
+        s3.put_bucket_policy(Bucket="site", Policy=json.dumps({"Statement": [statement]}))
+        with Mounted(server.servers, tmp_path / "top") as mounted:
+            site = mounted.ready().path / "site"
+            site.rmdir()
+            assert error_of(site.mkdir) == errno.EPERM
+            assert invoke("fs", "--servers", server.servers[0], "mkdir", "site").returncode == 0
+            site.rmdir()
+            site.mkdir()
