@@ -110,7 +110,8 @@ class Connection:
     def exception_for(self, reply: Reply) -> ClientError | AttemptError:
         """Return the exception for one of the `ERRORS` that has arrived here."""
         exception = exception_for(reply, self.server)
-        if self.is_signed_in and exception.error == DENIED:  # The server's frozen text advises to sign in.
+        # The server's frozen text advises to sign in.
+        if exception.error == DENIED and (self.is_signed_in or self._driver.has_certificate):
             exception.args = (str(exception).replace(DENIED.message, _DENIED_TO_USER),)
         return exception
 

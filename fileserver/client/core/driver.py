@@ -71,6 +71,8 @@ class Driver(Protocol):
 
     is_blocking: bool
     """Whether its coroutines block instead of suspending. Nothing else can be awaited then."""
+    has_certificate: bool
+    """Whether its connections are known to show a client certificate, which names a user."""
 
     def now(self) -> float:
         """Return seconds on a steady clock, for timeouts."""

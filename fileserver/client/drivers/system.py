@@ -14,6 +14,7 @@ from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
 from raftnode import portable
 from raftnode.network.tcp import refuse_self_connection
+from raftnode.network.tls.files import TlsFiles
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Encryption, Tls
@@ -32,6 +33,7 @@ class SystemDriver:
         """Read the certificates, if any. Raises CertificateError."""
         self.now = time.monotonic
         self.random_bytes = os.urandom
+        self.has_certificate = isinstance(tls, TlsFiles) and tls.cert is not None
         self._lookups: Final = Lookups()
         self._encryption: Encryption | None = None
         if tls is not None:

@@ -145,10 +145,11 @@ def test_where_tokens_come_from(fs: Run, root: str, tmp_path: Path, monkeypatch:
     assert "operator-token" in one_line(fs("--user", "operator", "users"))
 
 
-def test_quotas(fs: Run) -> None:
+def test_quotas(fs: Run, alone: Address) -> None:
     assert fs("quota", "q/", "--bytes", "1K", "--files", "2").returncode == 0
     assert fs("write", "q/a", "1234").returncode == 0
     assert fs("quota").stdout == b"q/ 4 1024 1 2\n"
+    assert on_terminal(80, "fs", "--servers", str(alone), "quota").stdout == b"q/ 4 of 1,024 bytes, 1 of 2 files\r\n"
     assert one_line(fs("write", "q/b", content=b"x" * 1021)).startswith("the quota for such files is used up")
     assert fs("quota", "q/", "--bytes", "2000").returncode == 0
     assert fs("quota").stdout == b"q/ 4 2000 1 2\n"

@@ -48,4 +48,4 @@ def test_permissions_and_limits_apply_to_long_lines(make_cluster: MakeCluster) -
         admin.users.remove("anyone")
     with text_client(memcached_port(cluster)) as client:
         client.socket.sendall(b"get" + b" key" * 50_000)
-        assert client.replies.read().startswith(b"CLIENT_ERROR sign in first")
+        assert client.replies.read().startswith(b"CLIENT_ERROR sign in first: set any key")

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fileserver.client import Client, NotAppliedError, TlsFiles
+from fileserver.client import Client, DeniedError, NotAppliedError, TlsFiles
 from raftnode.network.tls.certificates import client_context
 from tests.support.clusters import MakeCluster, eventually
 from tests.support.operations.configuration import settings
@@ -88,6 +88,21 @@ async def test_connections_count_towards_the_limit_before_their_handshake(
         assert is_served("127.0.0.3")
         first.close()
         await eventually("there is room again", partial(trio.to_thread.run_sync, is_served, "127.0.0.2"))
+
+
+async def test_a_certified_user_is_not_told_to_sign_in(make_cluster: MakeCluster, certificates: Path) -> None:
+    cluster = make_cluster(1, tls=settings(certificates, client_cert="required"))
+    anna = files(certificates, "anna", certificates)
+    cluster.tls = client_context(anna)
+    await cluster.start()
+    server = f"127.0.0.1:{cluster.port(1)}"
+    with Client(server, tls=anna) as client:
+        token = client.users.add("root", admin=[""])
+    with Client(server, tls=anna, auth=("root", token)) as root:
+        root.users.add("anna", read=["anna/"])
+        root.users.remove("anyone")
+    with Client(server, tls=anna) as client, pytest.raises(DeniedError, match="that you don't have: ask an admin"):
+        client.read("secret")
 
 
 @pytest.mark.slow

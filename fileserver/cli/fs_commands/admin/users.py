@@ -25,7 +25,7 @@ from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import explicit_permissions, requested_permissions
+from fileserver.client.access.users import Quota, explicit_permissions, requested_permissions
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.explicit_prefixes import explicit_prefix, prefix_to_remove, starred
 from fileserver.client.session import expect, run
@@ -494,7 +494,7 @@ def quota(
                 if as_json:
                     print_json(**attrs.asdict(each))
                     continue
-                print(shown_prefix(each.prefix), each.used_bytes, each.bytes_max, each.used_files, each.files_max)
+                print(shown_prefix(each.prefix), _usage(each))
             return
         refuse_ambiguous_prefixes(client, prefix)
         changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
@@ -502,6 +502,14 @@ def quota(
         warn_of_odd_prefix("the quota for", prefix)
     if as_json:
         print_json(changed=changed)
+
+
+def _usage(quota: Quota) -> str:
+    """Return a quota's numbers. Scripts parse them, so only a terminal gets labels."""
+    if not is_terminal(sys.stdout):
+        return f"{quota.used_bytes} {quota.bytes_max} {quota.used_files} {quota.files_max}"
+    bytes_max, files_max = (f"{limit:,}" if limit else "unlimited" for limit in (quota.bytes_max, quota.files_max))
+    return f"{quota.used_bytes:,} of {bytes_max} bytes, {quota.used_files:,} of {files_max} files"
 
 
 def _change_quota(client: Client, typed: bytes, size: int | None, files: int | None, *, removes: bool) -> bool:

@@ -40,6 +40,7 @@ class SimulatedDriver:
     """A :class:`~fileserver.client.session.Driver` on simulated time. Its seed decides all that it does."""
 
     is_blocking = False
+    has_certificate = False
     current: _Task
     """The task that is running."""
 

@@ -22,6 +22,12 @@ _KNOWN_TO_CLIENTS: Final = {
     Reason.NOT_A_NUMBER: b"CLIENT_ERROR cannot increment or decrement non-numeric value\r\n",
 }
 """Client libraries recognize these by memcached's exact words."""
+_DENIALS: Final = {
+    Reason.SIGN_IN_FIRST: 'sign in first: set any key to "<user> <token>"',
+    Reason.NO_PERMISSION: "this needs a permission that the connection's user doesn't have: ask an admin for it. "
+    'A new connection is the user anyone, until it sets any key to "<user> <token>"',
+}
+"""The usual texts advise the line protocol's sign-in, even to a client that has signed in."""
 _JOINED_BYTES_MAX: Final = 1024
 """Values up to this size are copied into the reply."""
 
@@ -38,7 +44,8 @@ def encode_error(error: Error) -> bytes:
     """Return the reply for an error that the command has no reply of its own for."""
     match error:
         case errors.Invalid() | errors.Denied():
-            return _KNOWN_TO_CLIENTS.get(error.reason) or client_error(error.shown_message)
+            text = _DENIALS.get(error.reason) or error.shown_message
+            return _KNOWN_TO_CLIENTS.get(error.reason) or client_error(text)
         case errors.Busy():
             text = f"BUSY {error.retry_seconds} {error.message}"
         case errors.Redirect():
