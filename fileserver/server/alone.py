@@ -41,7 +41,7 @@ from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import ChangeBatch, QueryBatch, confirmation
-from fileserver.server.service.scheduler import Scheduler, processor_us
+from fileserver.server.service.scheduler import Scheduler, WorkClock
 from fileserver.server.service.service import Service
 from fileserver.server.service.write_pacer import WritePacer
 from fileserver.store.store import Store
@@ -313,7 +313,7 @@ async def serve_alone(
         loop.now_us,
         loop.wake,
         staging_memory_bytes=limits.staging_memory_bytes,
-        work_us=processor_us,
+        work_us=WorkClock().read_us,
         free_bytes=lambda: backend.memory.free_bytes,
         keys_bytes_max=memory_shares.IDEMPOTENCY_KEYS.here(),
     )

@@ -29,7 +29,7 @@ from fileserver.server.resources.indexer import index_history
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.member_finder import MemberFinder
-from fileserver.server.service.scheduler import processor_us
+from fileserver.server.service.scheduler import WorkClock
 from fileserver.server.service.service import Service
 
 LAST_REQUESTS_SECONDS: Final = 1.0
@@ -64,7 +64,7 @@ class Ports:
             may_stop=config.allow_stop,
             config=config,
             staging_memory_bytes=limits.staging_memory_bytes,
-            work_us=processor_us,
+            work_us=WorkClock().read_us,
             free_bytes=lambda: backend.memory.free_bytes,
             keys_bytes_max=memory_shares.IDEMPOTENCY_KEYS.here(),
             admit=member.admit,

@@ -28,7 +28,7 @@ from fileserver.server.frontends.memcached.conversation import MemcachedConversa
 from fileserver.server.http.gateway_process import GatewayProcess
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.service.access import AccessControl
-from fileserver.server.service.scheduler import processor_us
+from fileserver.server.service.scheduler import WorkClock
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
@@ -98,7 +98,7 @@ async def _serve(file: Path) -> None:
         loop.wake,
         AccessControl(store, _OPERATOR_TOKEN.encode()),
         config=config,
-        work_us=processor_us,
+        work_us=WorkClock().read_us,
     )
     listeners = {port: listen(each.host, each.port) for port, each in config.server(1).addresses.items()}
     limits, memcached = Limits(max_file_bytes=config.max_file_bytes), {MemcachedConversation: listeners["memcached"]}

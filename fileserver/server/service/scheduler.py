@@ -47,14 +47,30 @@ SLOW_CYCLE_US: Final = 5_000
 IDLE_US: Final = 3_000
 STALL_US: Final = 250_000
 """If no light client comes for this long, the server counts as idle even if requests are in flight."""
+_READING_LIFETIME_NS: Final = 50_000
 
 Turn: TypeAlias = Callable[[], None]
 _T = TypeVar("_T")
 
 
-def processor_us() -> int:
-    """Read the work clock of a real server."""
-    return time.thread_time_ns() // 1000
+class WorkClock:
+    """The work clock of a real server: the CPU time of the one thread that reads it.
+
+    A search reads it after every item. Asking the kernel takes a system call, whereas the monotonic clock needs none.
+    So a reading is reused briefly. The error is smaller than `UNIT_US`, which the scheduler ignores as noise anyway.
+    """
+
+    def __init__(self) -> None:
+        self._reading_us = 0
+        self._valid_until_ns = 0
+
+    def read_us(self) -> int:
+        """Return the CPU time so far."""
+        now_ns = time.monotonic_ns()
+        if now_ns >= self._valid_until_ns:
+            self._reading_us = time.thread_time_ns() // 1000
+            self._valid_until_ns = now_ns + _READING_LIFETIME_NS
+        return self._reading_us
 
 
 class Account:

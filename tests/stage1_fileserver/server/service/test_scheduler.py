@@ -1,5 +1,7 @@
 """How the scheduler shares a server between light clients and heavy ones."""
 
+import time
+
 import pytest
 
 from fileserver.server.service.scheduler import (
@@ -11,8 +13,10 @@ from fileserver.server.service.scheduler import (
     PASS_BUDGET,
     SLOW_CYCLE_US,
     STALL_US,
+    UNIT_US,
     Account,
     Scheduler,
+    WorkClock,
 )
 
 pytestmark = pytest.mark.full
@@ -173,3 +177,19 @@ def test_a_pass_ends_when_its_budget_is_spent():
     assert sum(each.done for each in clients) == PASS_BUDGET
     assert server.scheduler.budget(Account()) == 0
     assert server.is_woken
+
+
+def test_the_work_clock_saves_system_calls_but_lags_by_less_than_the_noise(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = []
+    now_us = 0
+
+    def thread_time_ns() -> int:
+        calls.append(now_us)
+        return now_us * 1000
+
+    monkeypatch.setattr(time, "monotonic_ns", lambda: now_us * 1000)
+    monkeypatch.setattr(time, "thread_time_ns", thread_time_ns)
+    clock = WorkClock()
+    for now_us in range(1000):
+        assert now_us - UNIT_US < clock.read_us() <= now_us
+    assert len(calls) <= 20

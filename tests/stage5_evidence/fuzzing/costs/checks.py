@@ -7,7 +7,7 @@ import tracemalloc
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from fileserver.server.service.scheduler import processor_us
+from fileserver.server.service.scheduler import WorkClock
 from fileserver.store.invariants.check import check_invariants
 from tests.stage5_evidence.fuzzing.costs.meter import Meter, experiment, weighing
 from tests.stage5_evidence.fuzzing.costs.recipes import JOBS, Recipe, single
@@ -92,7 +92,7 @@ def longest_turn_ms(recipe: Recipe) -> float:
         turn()
         seconds.append(time.thread_time() - started)
 
-    subject.take_turn, subject.work_us = timed, processor_us
+    subject.take_turn, subject.work_us = timed, WorkClock().read_us
     subject.run(recipe.steps[-1])
     return 1000 * max(seconds)
 
