@@ -21,7 +21,7 @@ _to_json: Final = json.JSONEncoder(ensure_ascii=False, default=lambda name: name
 
 def print_json(**values: Any) -> None:
     """Print an object in one line. Bytes become text."""
-    _print_object(_to_json(values))
+    print_object(_to_json(values))
 
 
 def print_file_json(name: Name, file: File, fate: Fate, **more: Any) -> None:
@@ -42,10 +42,11 @@ def print_file_json(name: Name, file: File, fate: Fate, **more: Any) -> None:
         members += ', "folder": true'
     if more:
         members += f", {_to_json(more)[1:-1]}"
-    _print_object(f"{{{members}}}")
+    print_object(f"{{{members}}}")
 
 
-def _print_object(line: str) -> None:
+def print_object(line: str) -> None:
+    """Print an object that is already encoded."""
     if not line.isprintable() and is_terminal(sys.stdout):
         line = json.dumps(json.loads(line))
     sys.stdout.buffer.write(f"{line}\n".encode())

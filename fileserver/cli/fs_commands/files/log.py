@@ -17,7 +17,7 @@ from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.targets import plain_path
 from fileserver.cli.fs_commands.instants import WHEN
-from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.json_output import JSON, print_object
 from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
@@ -40,11 +40,10 @@ from fileserver.model.keeping.undo import ListedChange
 from fileserver.model.queries import ListChanges
 from fileserver.model.values import replace
 from fileserver.platforms.console import is_reader_gone
-from fileserver.protocol.fields import NOBODY
+from fileserver.protocol.fields import EVENT_WORDS, NOBODY
 
 _HEADINGS: Final = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _READER_CHECK_SECONDS: Final = 0.5
-_WORDS: Final = {kind: kind.name.lower() for kind in EventKind}
 _GAP: Final = (
     "some changes are missing here, because there were too many at once, or the cluster was restored or replaced"
 )
@@ -191,16 +190,16 @@ class _Printer:
         version, kind, name, size, age, author, _, _ = change
         self.last_version = version
         if self._as_json:
-            print_json(**change_as_json(change))
+            print_object(change_as_json(change))
         elif self.is_table:
             _print_row(change)
         else:
-            line = b"%d %b %b %d %d %b\n" % (version, _WORDS[kind].encode(), name, size, age, author or NOBODY)
+            line = b"%d %b %b %d %d %b\n" % (version, EVENT_WORDS[kind], name, size, age, author or NOBODY)
             sys.stdout.buffer.write(line)
 
 
 def _print_row(change: ListedChange) -> None:
-    what = _WORDS[change.kind]
+    what = EVENT_WORDS[change.kind].decode()
     name = _visible_name(change.name)
     if change.other_name is not None:
         what = "rename"

@@ -14,7 +14,7 @@ from fileserver.gateway.listing_slots import wait_to_list
 from fileserver.gateway.rest.arguments import Prefix, number, parameters
 from fileserver.gateway.rest.instants import describe
 from fileserver.gateway.rest.problems import DetailedProblem
-from fileserver.gateway.rest.routes.lists import Item, encode_members, list_response, to_json
+from fileserver.gateway.rest.routes.lists import Item, encode_members, list_response
 from fileserver.gateway.rest.routes.undo import mistake_in
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
@@ -87,4 +87,4 @@ class _Page:
 
 
 def _encoded(changes: list[ListedChange]) -> list[str]:
-    return [to_json(change_as_json(each)) for each in changes]
+    return [change_as_json(each) for each in changes]
