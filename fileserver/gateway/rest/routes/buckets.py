@@ -217,8 +217,9 @@ async def _usage(call: S3Call, days: int) -> dict[str, Any]:
     tonight_us = midnight_after(time.time_ns() // 1000, 0)
     marker = call.target.marker
     listed = files = size_bytes = due_files = 0
-    await call.wait_to_list(SIZED_FILES_MAX)
-    listing = await call.sender.upstream.download(ListFiles(marker, limit=SIZED_FILES_MAX, with_details=bool(days)))
+    query = ListFiles(marker, limit=SIZED_FILES_MAX, with_details=bool(days))
+    await call.wait_to_list(query)
+    listing = await call.sender.upstream.download(query)
     async for page in listing.pages(FilePage):
         listed += len(page.files)
         for name, file in page.files:

@@ -9,8 +9,9 @@ from typing import Final
 import attrs
 
 from fileserver.client.history.changes import Part, change_as_json, describe_beginning, listing_for, read_part
+from fileserver.gateway.http.budget import STREAM_BYTES
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.listing_slots import wait_to_list
+from fileserver.gateway.listing_slots import wait_for_slot
 from fileserver.gateway.rest.arguments import Prefix, number, parameters
 from fileserver.gateway.rest.instants import describe
 from fileserver.gateway.rest.problems import DetailedProblem
@@ -35,7 +36,7 @@ async def list_changes(request: Request, upstream: Upstream) -> Response:
     given = parameters(request, "from", "to", "prefix", "client", "limit", *_OF_UNDO)
     first = number(given, "from") or 0
     query = replace(await _selection(given, upstream), first=first, last=number(given, "to") or VERSION_MAX)
-    await wait_to_list(request, upstream)
+    await wait_for_slot(request, upstream, STREAM_BYTES)
     part = await read_part(upstream, query)
     if first and query.is_unfiltered and part.known_since != BEGINNING:  # A poller must not miss changes silently.
         why = f"{describe_beginning(part.known_since)}; use since instead of from to get the changes that are known"

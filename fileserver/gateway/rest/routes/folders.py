@@ -59,18 +59,18 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     refuse_conditions(request.headers)
     upstream.author = author(request)
     if not prefix.is_exact:
-        await wait_to_list(request, upstream, TRANSACTION_COMMANDS_MAX)
-        return await _delete_listed(upstream, prefix)
+        return await _delete_listed(request, upstream, prefix)
     outcome = announce(upstream, _DELETED)
     return outcome.response(await upstream.change(DeleteAll(name)))
 
 
-async def _delete_listed(upstream: Upstream, prefix: Prefix) -> Response:
+async def _delete_listed(request: Request, upstream: Upstream, prefix: Prefix) -> Response:
     """List the files with a prefix, and delete them in one transaction.
 
     `DeleteAll` compares names, so for the prefix ``100%`` it would also delete ``100 days``, alias ``100%20days``.
     """
     query = ListFiles(prefix.stem, name_of(prefix.path), TRANSACTION_COMMANDS_MAX + 1)
+    await wait_to_list(request, upstream, query)
     while True:
         commands = [Delete(name) for name, _ in files_in(await upstream.call(query)) if prefix.selects(name)]
         if len(commands) > TRANSACTION_COMMANDS_MAX:

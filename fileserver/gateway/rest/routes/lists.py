@@ -128,7 +128,6 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
         request.cleanups.append(folders.close)
     page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, folders)
     partly = skips_unknown(given)
-    await wait_to_list(request, upstream, limit)
     if "at" in given:
         past = Past(upstream, page.prefix.stem)
         found = await past.find(given, partly=partly)
@@ -136,8 +135,10 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
         if partly:
             page.unknown = found.unknown or Unknown()
         async with past.explaining():
+            await wait_to_list(request, upstream, page.query())
             download = await upstream.download(page.query())
     else:
+        await wait_to_list(request, upstream, page.query())
         download = await upstream.download(page.query())
     return list_response(download.pages(FilePage), "files", page.take, lambda: page.end(download))
 

@@ -50,8 +50,9 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
     counts: Counter[str] = Counter()
     files = 0
     folder = None
-    await wait_to_list(request, upstream)
-    listing = await upstream.download(queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX))
+    query = queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX)
+    await wait_to_list(request, upstream, query)
+    listing = await upstream.download(query)
     async for page in listing.pages(FilePage):
         files += len(page.files)
         for name, file in page.files:

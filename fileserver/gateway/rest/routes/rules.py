@@ -11,7 +11,8 @@ from typing import Any, Final
 from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.history import rules as client_rules
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.listing_slots import wait_to_list
+from fileserver.gateway.http.reservation import SMALL_BYTES_MAX
+from fileserver.gateway.listing_slots import wait_for_slot
 from fileserver.gateway.rest.arguments import Prefix, author, checked_name, flag, number, parameters
 from fileserver.gateway.rest.instants import describe
 from fileserver.gateway.rest.responses import json_response
@@ -33,7 +34,7 @@ _is_decimal: Final = re.compile(rb"(\d+(\.\d+)?|\.\d+)([eE][-+]?\d+)?").fullmatc
 async def list_rules(request: Request, upstream: Upstream) -> Response:
     """List the rules that apply to any file with a prefix."""
     prefix = Prefix.parse(parameters(request, "prefix"))
-    await wait_to_list(request, upstream)
+    await wait_for_slot(request, upstream, SMALL_BYTES_MAX)
     rules = (await client_rules.list_rules(upstream, prefix.stem)).rules
     own = [rule for rule in rules if prefix.selects(rule.prefix) or prefix.path.startswith(path_of(rule.prefix))]
     is_admin = await _is_admin(upstream, name_of(prefix.path))

@@ -66,11 +66,10 @@ async def list_versions(request: Request, upstream: Upstream) -> Response:
     name, given = file_and_parameters(request, "before", "limit", route=b"/versions/")
     before = number(given, "before")
     limit = _limit(given)
-    await wait_to_list(request, upstream, limit)
+    query = ListVersions(name, limit + 1, VERSION_MAX if before is None else before)
     try:
-        found = versions_in(
-            await upstream.call(ListVersions(name, limit + 1, VERSION_MAX if before is None else before))
-        )
+        await wait_to_list(request, upstream, query)
+        found = versions_in(await upstream.call(query))
     except NoSuchFileError:
         found = []
     return _page("versions", found[:limit], found[limit - 1].file.version if len(found) > limit else None)
@@ -84,7 +83,7 @@ async def list_deleted(request: Request, upstream: Upstream) -> Response:
     after = compared_path(stored_name(given.get("after", b"")))
     # `after` itself may be in the list, and one more entry tells whether there is a next page.
     query = ListAllVersions(limit + 2, only_deleted=True, prefix=prefix.stem, start=name_of(max(prefix.path, after)))
-    await wait_to_list(request, upstream, limit)
+    await wait_to_list(request, upstream, query)
     listed = versions_in(await upstream.call(query))
     found = [each for each in listed if path_of(each.name) > after and prefix.selects(each.name)]
     return _page("files", found[:limit], found[limit - 1].name.decode() if len(found) > limit else None)

@@ -14,7 +14,7 @@ from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.client.session import Reply, files_in, status_in, versions_in
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.listing_slots import wait_to_list
+from fileserver.gateway.listing_slots import ListQuery, wait_to_list
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.authentication import Requester
 from fileserver.gateway.s3.bucket_rules import BucketRules, RuleCache
@@ -176,9 +176,9 @@ class S3Call:
             raise location.no_such_key()
         return file
 
-    def wait_to_list(self, limit: int) -> Awaitable[None]:
-        """Wait until the gateway has memory for a listing with this many entries."""
-        return wait_to_list(self.request, self.sender.upstream, limit)
+    def wait_to_list(self, query: ListQuery) -> Awaitable[None]:
+        """Wait until the gateway has memory for the answer to a query."""
+        return wait_to_list(self.request, self.sender.upstream, query)
 
     async def files(self, query: ListFiles) -> list[tuple[Name, File]]:
         """Return a listing."""

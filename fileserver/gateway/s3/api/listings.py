@@ -105,7 +105,7 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
         query = ListFiles(
             page.stem, start_name(folder + start), page.limit, with_details=True, with_folders=delimiter == "/"
         )
-        await call.wait_to_list(page.limit)
+        await call.wait_to_list(query)
         page.fill(await call.files(query))
     return page
 

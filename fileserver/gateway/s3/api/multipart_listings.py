@@ -9,6 +9,8 @@ from itertools import starmap
 from typing import Final
 
 from fileserver.gateway.http.messages import Response
+from fileserver.gateway.http.reservation import SMALL_BYTES_MAX
+from fileserver.gateway.listing_slots import wait_for_slot
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.listings import after_all, common_prefix, start_name, url_encoding
@@ -31,7 +33,7 @@ async def list_parts(call: S3Call) -> Response:
     """Answer ListParts."""
     count = min(number("max-parts", call.query.get("max-parts", str(LISTED_MAX))), LISTED_MAX)
     after = number("part-number-marker", call.query.get("part-number-marker") or "0")
-    await call.wait_to_list(count)
+    await wait_for_slot(call.request, call.sender.upstream, SMALL_BYTES_MAX)
     upload = await find_upload(call, count, after)
     last = max(upload.parts, default=after)
     scheme = scheme_of(upload)
@@ -67,7 +69,6 @@ async def list_uploads(call: S3Call) -> Response:
         raise invalid_argument("upload-id-marker", id_marker, "This isn't the id of an upload.")
     count = min(number("max-uploads", query.get("max-uploads", str(LISTED_MAX))), LISTED_MAX)
     await call.require_bucket(call.target)
-    await call.wait_to_list(LISTED_MAX)
     entries: list[tuple[str, MultipartUpload | None]] = []
     async with aclosing(_entries(call, prefix, delimiter, marker, id_marker)) as following:
         async for entry in following:
@@ -115,6 +116,7 @@ async def _entries(
             return
         after = id_marker.encode() if group is None else b""
         query = ListUploads(LISTED_MAX, name_of(stem_of(whole_prefix)), start_name(folder + start), after)
+        await call.wait_to_list(query)
         uploads = (await call.sender.upstream.ask(query, UploadList)).uploads
         for upload in uploads:
             marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :]

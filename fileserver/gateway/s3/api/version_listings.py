@@ -77,7 +77,7 @@ async def _read_page(call: S3Call, listing: Listing, after: str, before: int) ->
             start=start_name(page.folder + start),
             before=before if start == after else VERSION_MAX,
         )
-        await call.wait_to_list(page.limit)
+        await call.wait_to_list(query)
         found = versions_in(await call.sender.upstream.call(query))
         page.fill([(each.name, each) for each in found], keys_repeat=True)
     return page
