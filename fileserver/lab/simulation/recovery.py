@@ -42,6 +42,8 @@ ELECTIONS = 3
 RECOVERY_US_MAX = 10_000_000
 """Every server must work again after a restart and a few elections, and within this time at most. Snapshots that have
 to be sent take longer."""
+INTERRUPTED_US_MAX = 60_000_000
+"""How much the simulator's interruptions may add to that. An entry that never ends must still fail the run."""
 ROUND_TRIP_US = 10_000
 """How long a message and its answer may take, apart from the network and the turns."""
 ENTRY_BYTES = 200
@@ -131,10 +133,24 @@ class _Recovery:
         # A save that began while the disk was slow still takes as long as that.
         bound_us += max(0, *(server.calls_done_us - begun_us for server in self._servers))
         bound_us += self._lengthened_timeout_us()
-        if not self._loop.run_while(lambda: not all(probe.is_done for probe in self._probes), begun_us + bound_us):
-            waiting = [probe.server.server_id for probe in self._probes if not probe.is_done]
-            raise Violation(f"servers {waiting} did not work within {bound_us / 1e6:g} s: {self._describe()}")
+        self._wait_for_probes(bound_us)
         return self._loop.now_us - begun_us
+
+    def _wait_for_probes(self, bound_us: int) -> None:
+        """Wait for a limited time, which doesn't include the simulator's own interruptions of long entries.
+
+        Those add seconds to a command on thousands of files, and the clients may send such commands at any time.
+        """
+        begun_us = self._loop.now_us
+        before_us = [(server, server.interrupted_us) for server in self._servers]
+        until_us = begun_us + bound_us
+        while not self._loop.run_while(lambda: not all(probe.is_done for probe in self._probes), until_us):
+            interrupted_us = max(server.interrupted_us - earlier_us for server, earlier_us in before_us)
+            allowed_us = bound_us + min(interrupted_us, INTERRUPTED_US_MAX)
+            if begun_us + allowed_us == until_us:
+                waiting = [probe.server.server_id for probe in self._probes if not probe.is_done]
+                raise Violation(f"servers {waiting} did not work within {allowed_us / 1e6:g} s: {self._describe()}")
+            until_us = begun_us + allowed_us
 
     def _lengthened_timeout_us(self) -> int:
         """Return what is left of an election timeout that a slow vote has lengthened during the faults."""

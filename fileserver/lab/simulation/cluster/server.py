@@ -222,6 +222,7 @@ class WatchedMachine:
         if results is None:
             if self._server.rng.random() < self._server.environment.options.halfway / 4:
                 self._server.work_us += APPLY_SLICE_US  # This ends the turn.
+                self._server.interrupted_us += APPLY_SLICE_US
             return None
         server = self._server
         index = server.node.replica.applied_index + 1
@@ -293,9 +294,11 @@ class SimulatedServer:
     runtime: SimulatedRuntime
     has_known_leader: bool
     """Whether it has known a leader since its last start."""
+    interrupted_us: int = 0
+    """The time that the simulator has added to end turns in the middle of an entry. Real servers don't spend it."""
     _turns: Turns
-    _busy_ticks: int
-    """For how many ticks the scheduler has had turns to give without a break."""
+    _busy_ticks: float
+    """For how many ticks the scheduler has had turns to give without a break, apart from `interrupted_us`."""
 
     def __init__(
         self,
@@ -977,10 +980,11 @@ class SimulatedServer:
 
     async def _run_ticks(self) -> None:
         while True:
+            before_us = self.interrupted_us
             await self.runtime.sleep(TICK_US)
             if differing := self.backend.digest_exchange.status():
                 raise Violation(f"server {self.server_id} reports that sound servers differ from it: {differing}")
-            self._busy_ticks += 1
+            self._busy_ticks += 1 - (self.interrupted_us - before_us) / TICK_US
             self.service.tick()
             self._flush()
             self._wake_for_deadline()
