@@ -48,7 +48,6 @@ from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
 from fileserver.host.http.responses import Response
 from fileserver.host.logs.server_log import LOG_NAME, stderr_in_use
-from fileserver.host.ports.introductions import receive_introduction
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import how_it_ended, module_command
 from fileserver.host.process.shared_number import SharedNumber
@@ -59,6 +58,7 @@ from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.http.domain_watch import DomainWatch
 from fileserver.server.http.fallback import new_limiter, serve_http
+from fileserver.server.http.gateway_channel import receive_from_gateway
 from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
 
@@ -73,8 +73,6 @@ STEADY_SECONDS: Final = 60.0
 PAUSE_SECONDS_MAX: Final = 60.0
 """The longest pause before the gateway is started again."""
 _END_SECONDS: Final = 2.0
-_RECEIVE_BYTES: Final = 16 * 1024
-_ANCILLARY_BYTES: Final = socket.CMSG_SPACE(64 * array("i").itemsize)
 
 _log: Final = logging.getLogger(__name__)
 
@@ -235,10 +233,11 @@ class GatewayProcess:
     async def _run_once(self, connections: trio.Nursery) -> str:
         """Start the gateway and serve it until it ends; return how it ended."""
         try:
-            process, channel = self._start()
+            process, ours = self._start()
         except OSError as error:
             return f"can't be started: {error.strerror or error}"
         _log.info("started the web process", extra={"pid": process.pid})
+        channel = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
         self._process = process
         self._is_serving = False
         has_ended = False
@@ -246,7 +245,7 @@ class GatewayProcess:
             async with channel, trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch, connections, nursery.cancel_scope)
                 with contained("answering the gateway"):
-                    await self._converse(channel, nursery)
+                    await self._converse(channel, ours, nursery)
                 has_ended = True
                 nursery.cancel_scope.cancel()
         finally:
@@ -257,7 +256,7 @@ class GatewayProcess:
             self._process = None
         return how_it_ended(status) if has_ended else "didn't respond, and was killed"
 
-    def _start(self) -> tuple[subprocess.Popen[bytes], trio.SocketStream]:
+    def _start(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         """Start the gateway; return it and our end of the channel, whose other end is its standard input.
 
         Trio would start it from a thread, and the kernel takes the end of that thread for the end of the server.
@@ -274,7 +273,7 @@ class GatewayProcess:
         except OSError:
             ours.close()
             raise
-        return process, trio.SocketStream(trio.socket.from_stdlib_socket(ours))
+        return process, ours
 
     async def _watch(self, connections: trio.Nursery, conversation: trio.CancelScope) -> None:
         """Stand in whenever the gateway is silent. Cancel the conversation when it has been silent for too long."""
@@ -319,12 +318,12 @@ class GatewayProcess:
 
     # The gateway's requests
 
-    async def _converse(self, channel: trio.SocketStream, nursery: trio.Nursery) -> None:
-        """Send the gateway what it needs, and answer its probes until it ends."""
+    async def _converse(self, channel: trio.SocketStream, ours: socket.socket, nursery: trio.Nursery) -> None:
+        """Send the gateway what it needs, and answer its probes until it ends. ``channel`` wraps ``ours``."""
         unread = b""
         has_listeners = False
         with suppress(OSError, trio.BrokenResourceError), self._sharing_numbers() as numbers:
-            while received := await self._receive(channel):
+            while received := await receive_from_gateway(ours, self._serve_client):
                 self._is_serving = has_listeners  # The first message only asks for the sockets.
                 self._heard.set()
                 self._heard = trio.Event()
@@ -355,18 +354,6 @@ class GatewayProcess:
         with suppress(trio.BrokenResourceError):  # The next gateway gets the domains when it starts.
             async with self._sending:
                 await channel.send_all(b"domain %b\n" % encode_domains(domains))
-
-    async def _receive(self, channel: trio.SocketStream) -> bytes:
-        """Receive what the gateway sends. A socket among it is a connection for the line protocol."""
-        received, ancillary, _, _ = await channel.socket.recvmsg(_RECEIVE_BYTES, _ANCILLARY_BYTES)
-        for _, _, data in ancillary:
-            for descriptor in array("i", data):
-                client = socket.socket(fileno=descriptor)
-                try:
-                    self._serve_client(client, *receive_introduction(client))
-                except OSError:  # The system can't watch another socket. The gateway's other connections still work.
-                    client.close()
-        return received
 
     def _answer_alone(self, why: str, request: Head, *, is_external: bool = False) -> Response:
         """Answer a request without the gateway."""
