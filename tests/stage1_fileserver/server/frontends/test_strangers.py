@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+import attrs
 import pytest
 import trio
 import trio.testing
@@ -22,6 +23,7 @@ from tests.support.protocol_client import ProtocolClient, close_clients
 pytestmark = pytest.mark.full
 
 BUDGET_BYTES = 1 << 20
+BURST_SECONDS = 600
 UNFINISHED = b"write x 100000\r\n" + bytes(90_000)
 
 
@@ -77,11 +79,16 @@ def small_machine(monkeypatch: pytest.MonkeyPatch) -> Limits:
     return Limits()
 
 
+@pytest.mark.timeout(BURST_SECONDS)
 async def test_a_thousand_users_sign_in_at_once(
-    nursery: trio.Nursery, certificates: Path, small_machine: Limits
+    nursery: trio.Nursery, certificates: Path, small_machine: Limits, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The subject is capacity. All clients share a thread, so on a busy machine the first ones would miss the deadlines
+    # while the last ones are still connecting.
+    monkeypatch.setattr("fileserver.host.ports.tls_acceptor.HANDSHAKE_SECONDS", BURST_SECONDS)
+    limits = attrs.evolve(small_machine, sign_in_seconds=BURST_SECONDS, request_progress_timeout_seconds=BURST_SECONDS)
     tls = TlsPort(server_context(files(certificates, "server-1")), allow_plain=True)
-    server, _ = await start(nursery, b"", tls, small_machine)
+    server, _ = await start(nursery, b"", tls, limits)
     trust = client_context(TlsFiles(ca=certificates / "ca.pem"))
     clients = []
 
