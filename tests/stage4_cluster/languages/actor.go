@@ -113,7 +113,7 @@ var actions = map[string]func(context.Context) error{
 			time.Sleep(time.Duration(number) * time.Second / 15)
 			for ctx.Err() == nil {
 				impatient, cancel := context.WithTimeout(background, 2*time.Second)
-				err := client.WithLock(impatient, path, 10*time.Second, work)
+				err := client.WithLock(impatient, path, 10*time.Minute, work)
 				cancel()
 				if err != nil && err != context.DeadlineExceeded {
 					return err

@@ -49,7 +49,7 @@ const actions = {
       await sleep((number * 1000) / 15);
       while (performance.now() < end) {
         try {
-          await client.withLock(path, () => sleep(100), { signal: AbortSignal.timeout(2000) });
+          await client.withLock(path, () => sleep(100), { leaseSeconds: 600, signal: AbortSignal.timeout(2000) });
           turns++;
         } catch (error) {
           if (error.name !== "TimeoutError") throw error;

@@ -96,7 +96,7 @@ async def contend(client):
         await asyncio.sleep(number / 15)
         while time.monotonic() < end:
             with suppress(LockHeldError):
-                async with client.lock(path, wait_seconds=2):
+                async with client.lock(path, lease_seconds=600, wait_seconds=2):
                     await asyncio.sleep(0.1)
                 turns += 1
         return turns

@@ -226,24 +226,29 @@ def test_impatient_waiters_get_as_many_turns_as_with_the_servers_wait(actors, na
         while time.monotonic() < end:
             answer = web("POST", "/locks/plain?expires_in=10&wait=2")
             if answer.status == 201:
-                time.sleep(0.1)
+                time.sleep(turn_seconds)
                 web("DELETE", f"/locks/plain?token={answer.json['token']}")
                 turns += 1
         return turns
 
     seconds = 15
+    turn_seconds = 0.1  # As in the actors.
     with testing.cluster() as cluster, Client(cluster.servers) as client, ThreadPoolExecutor(30) as pool:
         web = Web(cluster.address(port="http").port, 0)
         web("GET", "/files")  # This starts the gateway.
-        # Both groups run at once, so that a busy machine slows them equally.
         actor = actors.start("contend", name, actors.port_of(cluster), seconds=seconds)
         until(lambda: client.log(name))
         end = time.monotonic() + seconds
         plain_turns = sum(pool.map(compete, range(30)))
-        turns = int(outcome(actor))
+        turns = int(outcome(actor, LONG))
         figure(f"{actors.language}: {turns} turns, and {plain_turns} with the server's wait")
-        assert turns >= 0.8 * plain_turns
-        assert "expire" not in {change.what for change in client.log(name)}
+        changes = client.log(name)
+        grants = sum(change.what == "write" and change.path == name for change in changes)
+        assert turns >= 0.8 * grants, "the client has released grants without using them"
+        # A busy machine slows each program by a different factor, so their speeds say nothing about the client there.
+        is_machine_quiet = plain_turns * turn_seconds >= 0.9 * seconds
+        assert turns >= 0.8 * plain_turns or not is_machine_quiet
+        assert "expire" not in {change.what for change in changes}
         assert not client.exists(name)
 
 
