@@ -93,6 +93,21 @@ def expect_copied(control: Locator) -> Iterator[None]:
     assert control.page.wait_for_function("() => window.confirmation").json_value() == ["Copied", True]
 
 
+@contextmanager
+def expect_notice(page: Page, pattern: str) -> Iterator[None]:
+    """Expect the block to cause a notice that matches a regular expression. It may vanish before the test looks."""
+    page.locator("#notices").evaluate(
+        """(notices, pattern) => {
+            window.hasShownNotice = false;
+            const record = () => (window.hasShownNotice ||= new RegExp(pattern).test(notices.textContent.trim()));
+            new MutationObserver(record).observe(notices, { childList: true });
+        }""",
+        pattern,
+    )
+    yield
+    page.wait_for_function("() => window.hasShownNotice")
+
+
 def lose_next_response(page: Page, method: str, url_pattern: str) -> None:
     """Let the server execute the next matching request, but break the connection before its response."""
     is_lost = False

@@ -23,7 +23,7 @@ from fileserver import testing
 from fileserver.client import Client
 from fileserver.setup.standalone.environment import read_environment
 from fileserver.setup.standalone.volume import open_volume
-from tests.support.browser import PHONE, expect_copied
+from tests.support.browser import PHONE, expect_copied, expect_notice
 from tests.support.clusters import program_command, program_environment
 from tests.support.ports import free_cluster
 from tests.support.prepared_servers import Site
@@ -31,7 +31,9 @@ from tests.support.processes import Process
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
 
-pytestmark = [pytest.mark.slow, pytest.mark.in_every_sample]
+pytestmark = [pytest.mark.slow, pytest.mark.in_every_sample, pytest.mark.timeout(1200)]
+PATIENCE_MS = 180_000
+"""Each test takes hundreds of steps, and some steps handle 1,000 files. A busy machine slows them twentyfold."""
 SECRET = "7c1e94b0d3a85f26e07b49c2"
 TABS_MAX = 60
 _AXE_PLACES = [Path(folder, "axe-core", "axe.min.js") for folder in os.environ.get("NODE_PATH", "").split(os.pathsep)]
@@ -59,6 +61,14 @@ def url(tmp_path, monkeypatch, released_only):
         assert lifted.returncode == 0, lifted.stderr
         yield f"http://127.0.0.1:{second.client.port}"
         process.terminate()
+
+
+def new_page(browser, **options):
+    """Open a page for a long session. The next module's ``browser`` resets the timeout of ``expect``."""
+    expect.set_options(timeout=PATIENCE_MS)
+    page = browser.new_page(**options)
+    page.set_default_timeout(PATIENCE_MS)
+    return page
 
 
 def tab_to(control):
@@ -96,7 +106,8 @@ def in_30_days():
 
 
 def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
-    with browser.new_page(viewport=PHONE, timezone_id="UTC", permissions=["clipboard-read", "clipboard-write"]) as page:
+    options = {"viewport": PHONE, "permissions": ["clipboard-read", "clipboard-write"]}
+    with new_page(browser, timezone_id="UTC", **options) as page:
         page.goto(f"{url}/#/files/")
         enter(page, "User", "admin")
         enter(page, "Token", f"{SECRET}\n")
@@ -190,10 +201,9 @@ def publish_and_withdraw(page, server, s3):
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="not in NODE_PATH: axe-core")
-@pytest.mark.timeout(280)
 def test_a_public_url_and_a_token_in_a_cluster(browser):
     options = {"viewport": PHONE, "permissions": ["clipboard-read", "clipboard-write"]}
-    with testing.cluster(2) as server, browser.new_page(**options) as page:
+    with testing.cluster(2) as server, new_page(browser, **options) as page:
         with Client(server.servers, auth=server.operator) as operator:
             token = operator.users.add("root", admin=[""])
             key = operator.users.new_key("root")
@@ -270,10 +280,9 @@ def use_key(directory, for_aws, for_rclone):
 @pytest.mark.skipif(not shutil.which("aws"), reason="aws isn't installed")
 @pytest.mark.skipif(not shutil.which("rclone"), reason="rclone isn't installed")
 @pytest.mark.skipif(not AXE.exists(), reason="not in NODE_PATH: axe-core")
-@pytest.mark.timeout(280)
 def test_the_life_of_a_bucket_on_a_server_from_init(browser, tmp_path, released_only):
     options = {"viewport": PHONE, "ignore_https_errors": True, "permissions": ["clipboard-read", "clipboard-write"]}
-    with Site(tmp_path) as site, browser.new_page(**options) as page:
+    with Site(tmp_path) as site, new_page(browser, **options) as page:
         machine = site.found()
         printed = machine.prepare("init").stdout.decode()
         machine.start()
@@ -306,9 +315,9 @@ def test_the_life_of_a_bucket_on_a_server_from_init(browser, tmp_path, released_
         assert run_in_shell(tmp_path, for_aws, "aws s3 rm --recursive s3://photos").returncode == 0
         expect(page.get_by_text("This bucket is empty")).to_be_visible()
         press(page, "Undo a deletion")
-        press(page, "Undo")
+        with expect_notice(page, "^Undid the deletion of 3 files$"):
+            press(page, "Undo")
         expect(names).to_have_text(["from-aws", "from-boto3", "from-rclone"])
-        expect(page.locator("#notices")).to_have_text("Undid the deletion of 3 files")
 
         press(page, "More")
         check_view(page)
@@ -338,12 +347,11 @@ def next_whole_second():
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="not in NODE_PATH: axe-core")
-@pytest.mark.timeout(280)
 @pytest.mark.parametrize("count", [pytest.param(5, marks=pytest.mark.full), 1000])
 def test_an_applications_overwrites_are_undone_in_one_step(browser, tmp_path, released_only, count):
     options = {"viewport": PHONE, "ignore_https_errors": True, "permissions": ["clipboard-read", "clipboard-write"]}
     photos = {f"{number:04}.jpg": os.urandom(2000) for number in range(count)}
-    with Site(tmp_path) as site, browser.new_page(timezone_id="UTC", **options) as page:
+    with Site(tmp_path) as site, new_page(browser, timezone_id="UTC", **options) as page:
         machine = site.found()
         printed = machine.prepare("init").stdout.decode()
         machine.start()
@@ -379,8 +387,8 @@ def test_an_applications_overwrites_are_undone_in_one_step(browser, tmp_path, re
             effects = page.get_by_role("dialog").get_by_role("listitem").locator("strong")
             expect(effects).to_have_text([f"Returns {count:,} files to an earlier version"])
             check_view(page)
-            press(page, f"Undo {count:,} files")
-            expect(page.locator("#notices")).to_contain_text(f"Undid the changes to {count:,} files")
+            with expect_notice(page, f"Undid the changes to {count:,} files"):
+                press(page, f"Undo {count:,} files")
             paths = [file.path for file in admin.list("photos/") if file.path != "photos/"]
             assert {path.removeprefix("photos/"): admin.read(path).content for path in paths} == photos | uploads
 
