@@ -25,6 +25,7 @@ from fileserver.client.history.databases import refuse_split
 from fileserver.client.history.losses import beyond_history, without_rule
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
+from fileserver.client.history.transactions import find_reversal
 from fileserver.client.locks.fenced_session import FencedSession
 from fileserver.client.locks.refusals import refuse_held_lock
 from fileserver.client.selection.clashes import existing, refuse_clash
@@ -45,6 +46,7 @@ from fileserver.model.commands import (
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import At
 from fileserver.model.keeping.ttls import Chosen
+from fileserver.model.keeping.undo import UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock, was_lock
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import FindInstant, Info, Query, ReadRange
@@ -120,10 +122,13 @@ async def revert_version(
         commands += revert_as_permanent(name, version)
     else:
         commands.append(Revert(name, version))
+    from_history = None
     try:
         new_version = expect(int, await session.call(Proposal(tuple(commands), is_transaction=len(commands) > 1)))
     except NoSuchFileError:
-        new_version = await _write_again(session, name, version, if_version, conditions)
+        from_history = await find_reversal(session, name, version)
+        ttl_seconds = from_history.ttl_seconds if from_history else 0
+        new_version = await _write_again(session, name, version, if_version, conditions, ttl_seconds)
     after = before
     if before.deadline_us or not before.version:
         with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
@@ -132,7 +137,10 @@ async def revert_version(
     was_deleted = not before.version or has_just_expired
     chosen = at or Chosen(version)
     lost = gained = False
-    if after.deadline_us:
+    if from_history is not None and from_history.verdict is UndoVerdict.READY:
+        lost = from_history.may_lose_expiry
+        gained = from_history.may_gain_expiry
+    elif after.deadline_us:
         gained = removals.may_have_been_permanent(name, chosen)
     elif at is not None and removals.lost_deadline_after(name, at):
         lost = True
@@ -272,19 +280,20 @@ async def _refuse_released_lock(session: AnySession, name: Name, version: int) -
 
 
 async def _write_again(
-    session: Streamer, name: Name, version: int, if_version: int | None, conditions: Sequence[Command]
+    session: Streamer, name: Name, version: int, if_version: int | None, conditions: Sequence[Command], ttl_seconds: int
 ) -> int:
-    """Bring back a version that only the history has, and return the new version."""
+    """Bring back a version that only the history has, and return the new version. The TTL is for a missing file."""
     current = await _current(session, name)
     _refuse_current_lock(name, current)
     required = current.version if if_version is None else if_version
+    exptime = ttl_seconds if ttl_seconds and not required else KEEP_EXPTIME
     with await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True)) as download:
         old = expect(Excerpt, download.item)
         attributes = old.file.attributes
         if not attributes and not old.file.modified_us:
             # Release 0.4.0 recorded neither date nor attributes. The current ones at least keep a private file private.
             attributes = after_edit(current.attributes)
-        write = Cas(name, old.content, required, KEEP_EXPTIME, after_overwrite(name, current.attributes, attributes))
+        write = Cas(name, old.content, required, exptime, after_overwrite(name, current.attributes, attributes))
         if not download.streamed_bytes:
             return expect(int, await session.call(Proposal((*conditions, write), is_transaction=bool(conditions))))
         with await session.upload((*conditions, write), old.file.size) as upload:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from fileserver.client.arguments import When, check_when
 from fileserver.client.core.messages import expect
-from fileserver.client.errors import BadRequestError
+from fileserver.client.errors import BadRequestError, DeniedError
 from fileserver.client.history.past import AnySession
 from fileserver.model.answers import UndoPage
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
+from fileserver.model.keeping.undo import Reversal
 from fileserver.model.names import up_to_slash
 from fileserver.model.queries import PreviewUndo
 
@@ -45,6 +48,17 @@ async def find_transaction_end(session: AnySession, folder: Name, version: int) 
         if await is_inside(end + step):
             end += step
     return end
+
+
+async def find_reversal(session: AnySession, name: Name, version: int) -> Reversal | None:
+    """Return how an undo of all later changes would return a file to a version; None if the server can't tell."""
+    with suppress(BadRequestError, DeniedError):
+        first = await find_transaction_end(session, name, version) + 1
+        for page in expect(list, await session.call(PreviewUndo(first, name=name, is_strict=False))):
+            for reversal in expect(UndoPage, page).reversals:
+                if reversal.name == name and reversal.earlier == version:
+                    return reversal
+    return None
 
 
 async def _transaction_start(session: AnySession, name: Name, version: int) -> int:

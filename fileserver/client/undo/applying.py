@@ -295,4 +295,4 @@ def _commands_for(reversal: Reversal) -> tuple[Command, ...]:
 
 def _write_for(reversal: Reversal, old: File) -> Cas:
     attributes = attributes_after(COPY, old.attributes)
-    return Cas(reversal.name, old.content, reversal.current, KEEP_EXPTIME, attributes)
+    return Cas(reversal.name, old.content, reversal.current, reversal.ttl_seconds or KEEP_EXPTIME, attributes)

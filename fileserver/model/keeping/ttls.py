@@ -24,10 +24,13 @@ class Chosen(NamedTuple):
 def ttl_at_end(file: File, clock_us: int, date_us: int) -> int:
     """Return the TTL to record for an expiring file. One that has just expired gets the lifetime of its content."""
     if file.deadline_us > clock_us:
-        seconds = remaining_seconds(file.deadline_us, clock_us)
-    else:
-        seconds = remaining_seconds(date_us, file.modified_us)
-    return min(max(seconds, 1), MAX_EXPTIME_SECONDS)
+        return min(remaining_seconds(file.deadline_us, clock_us), MAX_EXPTIME_SECONDS)
+    return lifetime_of(file, date_us)
+
+
+def lifetime_of(file: File, expired_us: int) -> int:
+    """Return the seconds from a file's last write to the date of its expiry."""
+    return min(max(remaining_seconds(expired_us, file.modified_us), 1), MAX_EXPTIME_SECONDS)
 
 
 def was_permanent(file: File, ttl_seconds: int, at: Chosen) -> bool:

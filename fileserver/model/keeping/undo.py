@@ -71,6 +71,8 @@ class Reversal(NamedTuple):
 
     The server would have to read them from disk. Strict queries never get any.
     """
+    ttl_seconds: int = 0
+    """If `needs_upload`: the TTL with which a missing file comes back. Strict queries never get one."""
 
 
 class UndoScope(NamedTuple):

@@ -175,8 +175,8 @@ class Commit:
         else:
             if old is not None:
                 history.add_replaced(name, old, old_lineage)
-                if history.limit_bytes and not old.deadline_us:
-                    history.replaced.note_permanent(history.next_version)
+                if history.limit_bytes:
+                    history.replaced.note_deadline(history.next_version, old.deadline_us)
             if source:
                 history.add_link(name, new, clock_us, self._client, new_lineage)
             else:

@@ -429,12 +429,23 @@ def assert_told_of_permanence(output, caplog):
 
 
 @pytest.mark.parametrize("way", FILE_REVERTS)
-def test_a_revert_from_the_history(scene, way, caplog):
+def test_a_revert_from_the_history(scene, way):
     scene.a = f"no-rule/{scene.a}"
     scene.old = scene.client.write(scene.a, "1")
     scene.client.write(scene.a, "2", expires_in_seconds=TTL)
     scene.do(way)
     scene.assert_ttl(scene.a, TTL)
+    scene.old = scene.client.stat(scene.a).version
+    scene.client.delete(scene.a)
+    scene.do(way)
+    scene.assert_ttl(scene.a, TTL)
+
+
+@pytest.mark.parametrize("way", FILE_REVERTS)
+def test_a_revert_says_when_the_history_lacks_the_ttl(scene, way, caplog):
+    scene.a = f"no-rule/{scene.a}"
+    scene.old = scene.client.write(scene.a, "1", expires_in_seconds=TTL)
+    scene.client.write(scene.a, "2")
     scene.client.delete(scene.a)
     assert_told_of_permanence(scene.do(way), caplog)
 

@@ -309,13 +309,14 @@ def test_a_period_from_before_the_rule_is_answered_with_a_later_one(files, top, 
     assert contents(files, top) == {"a": b"first"}
 
 
-def test_only_a_file_that_had_an_expiry_is_said_to_lose_it(files, top, undo):
+def test_only_a_file_that_had_an_expiry_gets_one(files, top, undo):
     files.write(f"{top}permanent", "1")
     files.write(f"{top}touched", "2")
     files.touch(f"{top}touched", 1000)
     since = files.status()["version"] + 1
     files.delete_all(top)
-    assert f"without an expiry: {top}touched; use touch" in undo("--since", since).stderr.decode()
+    assert b"without an expiry" not in undo("--since", since).stderr
+    assert [each.text_name for each in files.list(top) if each.expires_in_seconds] == [f"{top}touched"]
 
 
 def test_a_bucket_s_settings_are_named_as_lost(server, files):

@@ -517,10 +517,39 @@ def test_an_existing_file_keeps_its_deadline(anna, top, caplog):
     assert "will expire" in caplog.text
 
 
-def test_a_deleted_file_never_becomes_permanent_silently(anna, top, caplog):
-    since = anna.write(top + "a", "good", expires_in_seconds=500) + 1
+@pytest.mark.parametrize("way", ["undo", "revert"])
+@pytest.mark.parametrize("removal", ["delete", "rename"])
+@pytest.mark.parametrize(("written", "touched"), [(500, 500), (0, 500), (500, 0)])
+def test_a_deleted_file_comes_back_with_the_ttl_that_it_had_left(anna, top, caplog, way, removal, written, touched):
+    with anna.transaction() as changes:
+        changes.write(top + "a", "good", expires_in_seconds=written)
+        changes.write(top + "other", "")
+    anna.touch(top + "a", touched)
+    since = anna.write(top + "other", "") + 1
+    if removal == "delete":
+        anna.delete(top + "a")
+    else:
+        anna.rename(top + "a", top + "b")
+    if way == "undo":
+        anna.undo(top, since)
+    else:
+        anna.revert(top + "a", changes.version - 1)
+    assert (anna.stat(top + "a").expires_in_seconds or 0) == pytest.approx(touched, rel=0.1)
+    assert touched == 0 or "without an expiry" not in caplog.text
+
+
+@pytest.mark.parametrize("way", ["undo", "revert"])
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_a_deleted_file_never_becomes_permanent_silently(anna, top, caplog, way, has_successor):
+    good = anna.write(top + "a", "good", expires_in_seconds=500)
+    anna.write(top + "a", "bad")
     anna.delete(top + "a")
-    assert anna.undo(top, since) == 1
+    if has_successor:
+        anna.write(top + "a", "successor")
+    if way == "undo":
+        anna.undo(top, good + 1)
+    else:
+        anna.revert(top + "a", good)
     assert bool(anna.stat(top + "a").expires_in_seconds) is ("without an expiry" not in caplog.text)
 
 

@@ -442,6 +442,20 @@ def test_a_change_of_expiry_is_reported(store):
     ]
 
 
+def test_the_history_knows_the_ttl_of_a_deleted_or_expired_file():
+    store = new_store()
+    run(store, write(b"s/a", b"", 50), write(b"s/b", b"", 50), write(b"s/c", b"", 9), date_us=TODAY_US)
+    run(store, touch(b"s/b", 0), clock_us=9 * SECOND_US, date_us=TODAY_US + 9 * SECOND_US)
+    run(store, delete(b"s/a"), delete(b"s/b"))
+    found = plan(store, 4, is_strict=False)
+    assert {name: each.ttl_seconds for name, each in found.items()} == {b"s/a": 41, b"s/b": 0, b"s/c": 9}
+    assert not any(each.may_lose_expiry for each in found.values())
+
+    of_old_client = plan(store, 4)[b"s/a"]
+    after_restart = plan(restored(store.snapshot()), 4, is_strict=False)[b"s/a"]
+    assert [(each.ttl_seconds, each.may_lose_expiry) for each in (of_old_client, after_restart)] == [(0, True)] * 2
+
+
 def test_a_version_without_a_recorded_ttl_may_lose_its_expiry():
     store = ruled_store(KEPT_DEADLINES_SINCE - 1)
     run(store, write(b"s/a"), delete(b"s/a"))

@@ -120,15 +120,10 @@ def test_restoring_a_version_leaves_the_deadline_alone(page: Page, client: Clien
 
 def test_a_restored_file_is_not_silently_permanent(page: Page, client: Client, web: Web) -> None:
     client.write("token", "secret", expires_in_seconds=100)
+    client.write("token", "overwritten")  # The history records no TTL for an overwritten version.
     client.delete("token")
     restore_oldest_version(page, "token")
     expect_notice(page, "It has no expiry")
-    press(page.locator("#notices"), "Close")
-    client.touch("token", 100)  # The history doesn't tell the page about this.
-    press(page, "Delete")
-    press(page.get_by_role("dialog"), "Delete")
-    press(page, "Undo")
-    expect_notice(page, "Undid the deletion of token. It has no expiry")
     press(page, "Set an expiry")
     with page.expect_response(lambda response: response.request.method == "PATCH"):
         press(page, "Set")
@@ -172,9 +167,9 @@ def test_locks_are_not_brought_back(page: Page, client: Client, web: Web) -> Non
     expect_notice(page, "Not deleted, because they are held locks")
     client.delete("jobs/lock", client.stat("jobs/lock").version)
     press(page, "Undo")
-    expect_notice(page, "Undid the deletion of 1 file. 1 file came back with no expiry")
+    expect_notice(page, "Undid the deletion of 1 file")
     assert not client.exists("jobs/lock")
-    assert ttl(web, "jobs/data") == 0
+    assert ttl(web, "jobs/data") > 0
     restore_oldest_version(page, "jobs/lock")
     expect_notice(page, "A lock can't be reverted")
     assert not client.exists("jobs/lock")

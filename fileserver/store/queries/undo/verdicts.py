@@ -5,9 +5,10 @@ from __future__ import annotations
 from enum import Enum, auto
 
 from fileserver.model.attributes.metadata_table import Origin
-from fileserver.model.files import File, Name
+from fileserver.model.files import File, Name, remaining_seconds
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
+from fileserver.model.keeping.ttls import lifetime_of
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import up_to_slash
@@ -105,6 +106,9 @@ def _bringing_back(
     had_deadline = _had_deadline(state, earlier, timeline, period)
     may_have_been_permanent = had_deadline is not _Deadline.YES
     may_have_had_deadline = had_deadline is not _Deadline.NO
+    last_ttl = _ttl_in_history(state, earlier, timeline)
+    if current is None and not period.query.is_strict:
+        reversal = reversal._replace(ttl_seconds=last_ttl)
     if current is not None:
         reversal = _compared(state, reversal, earlier, current, timeline)
         if reversal.verdict is UndoVerdict.SAME:
@@ -115,9 +119,11 @@ def _bringing_back(
         if current.deadline_us:
             return reversal._replace(may_gain_expiry=may_have_been_permanent)
         if earlier.row is None:  # The history rarely knows, and a note for every file would be noise.
-            return reversal._replace(may_lose_expiry=had_deadline is _Deadline.YES)
+            return reversal._replace(may_lose_expiry=had_deadline is _Deadline.YES or bool(last_ttl))
         return reversal._replace(may_lose_expiry=may_have_had_deadline)
     reversal = reversal._replace(may_clash=_has_namesake(state, name))
+    if reversal.ttl_seconds:
+        return reversal._replace(may_gain_expiry=may_have_been_permanent)
     if earlier.row is None:
         return reversal._replace(may_lose_expiry=may_have_had_deadline)
     if had_deadline is _Deadline.UNKNOWN and not state.kept.exptime_of(earlier.row):
@@ -143,7 +149,7 @@ def _had_deadline(state: State, earlier: Earlier, timeline: Timeline, period: Pe
     assert timeline.first is not None, "there are changes"
     row = earlier.row
     if row is None:
-        if state.history.replaced.was_permanent(timeline.first.change):
+        if state.history.replaced.deadline_us(timeline.first.change) == 0:
             return _Deadline.NO
         # A touch leaves no trace in the history, so only the deadline of the write counts, and not its absence.
         return _Deadline.YES if earlier.file.deadline_us else _Deadline.UNKNOWN
@@ -158,6 +164,22 @@ def _had_deadline(state: State, earlier: Earlier, timeline: Timeline, period: Pe
         return _Deadline.YES
     # A touch in the period has set the deadline. It has no author, so only its expiry shows that it was the mistake.
     return _Deadline.NO if timeline.first.is_expiry else _Deadline.UNKNOWN
+
+
+def _ttl_in_history(state: State, earlier: Earlier, timeline: Timeline) -> int:
+    """Return the TTL that a retention rule would have recorded for a version that only the history has; or else 0.
+
+    The TTL of the version's write is no substitute, because a touch may have made the file permanent since.
+    """
+    end = timeline.first
+    assert end is not None, "there are changes"
+    if earlier.row is not None:
+        return 0
+    if end.is_expiry and earlier.file.modified_us:
+        return lifetime_of(earlier.file, end.began.date_us)
+    history = state.history
+    deadline_us = history.replaced.deadline_us(end.change)
+    return remaining_seconds(deadline_us, history.change(end.change).clock_us) if deadline_us else 0
 
 
 def _stays_expired(state: State, name: Name, earlier: Earlier, timeline: Timeline, had_deadline: _Deadline) -> bool:

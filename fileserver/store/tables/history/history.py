@@ -249,8 +249,7 @@ class History(ChangeLog):
                     held.append(_NOTHING_REPLACED)
                 else:
                     held.append(self._hold(name, old, change, lineage))
-                    if not old.deadline_us:
-                        self.replaced.note_permanent(change)
+                    self.replaced.note_deadline(change, old.deadline_us)
             self._add_removals(EventKind.DELETE, names, held, repeat(clock_us, len(names)), client)
 
     def add_expiries(self, expired: Sequence[tuple[Name, StoredFile]]) -> None:

@@ -67,8 +67,13 @@ class ReplacedTable:
     _dates: list[int] = attrs.field(factory=list)
     _attributes: dict[int, bytes] = attrs.field(factory=dict)
     """By change, so that files without attributes cost nothing here."""
-    _permanent: array[int] = attrs.field(factory=lambda: array("Q"))
-    """The changes that are known to have replaced a file without a deadline, in order. Snapshots don't hold this."""
+    _noted_changes: array[int] = attrs.field(factory=lambda: array("Q"))
+    """The changes that have noted the deadline of the file that they replaced or deleted, in order.
+
+    Edits and the fast path for plain writes note none. Snapshots hold neither these nor `_deadlines_us`.
+    """
+    _deadlines_us: array[int] = attrs.field(factory=lambda: array("q"))
+    """The deadline of each of those files."""
 
     def add(
         self,
@@ -91,14 +96,16 @@ class ReplacedTable:
         self._contents += contents
         self._dates += dates
 
-    def note_permanent(self, change: int) -> None:
-        """Note that the file which the newest change replaces had no deadline."""
-        self._permanent.append(change)
+    def note_deadline(self, change: int, deadline_us: int) -> None:
+        """Note the deadline of the file that the newest change replaces or deletes."""
+        self._noted_changes.append(change)
+        self._deadlines_us.append(deadline_us)
 
-    def was_permanent(self, change: int) -> bool:
-        """Return whether a change is known to have replaced a file without a deadline."""
-        at = bisect_left(self._permanent, change)
-        return at < len(self._permanent) and self._permanent[at] == change
+    def deadline_us(self, change: int) -> int | None:
+        """Return the deadline of the file that a change has replaced: 0 if it was permanent, and None if unknown."""
+        at = bisect_left(self._noted_changes, change)
+        is_noted = at < len(self._noted_changes) and self._noted_changes[at] == change
+        return self._deadlines_us[at] if is_noted else None
 
     def fill(self, next_change: int) -> None:
         """Note that the missing changes before this one have replaced nothing."""
@@ -184,7 +191,9 @@ class ReplacedTable:
         del self._versions[: _VERSION.size * count]
         del self._contents[:count]
         del self._dates[:count]
-        del self._permanent[: bisect_left(self._permanent, change)]
+        noted = bisect_left(self._noted_changes, change)
+        del self._noted_changes[:noted]
+        del self._deadlines_us[:noted]
 
     def copy(self) -> ReplacedTable:
         """Return a copy that shares the content."""
