@@ -10,6 +10,7 @@ changes go by the names alone.
 
 from __future__ import annotations
 
+from struct import Struct
 from typing import Final
 
 from fileserver.model.files import Name
@@ -30,6 +31,11 @@ HEADER_BYTES: Final = 28
 """A database's header up to the end of its change counter."""
 _ORIGINAL_PAGE_COUNT: Final = slice(16, 20)
 _FIRST_PAGE_NUMBER: Final = (1).to_bytes(4)
+PAGE_BYTES_MAX: Final = 65536
+WAL_HEADER: Final = Struct(">8xI4x8s8x")
+"""The page size of a write-ahead log, and its salt, which changes whenever SQLite starts over in the same file."""
+FRAME_HEADER: Final = Struct(">II8s8x")
+"""What precedes each page in that log: its number, the database's page count if this is a commit, and the salt."""
 
 
 def has_magic_number(head: bytes) -> bool:

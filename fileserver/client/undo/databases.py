@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from hashlib import sha256
 
 from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.client.file_revert import Streamer
 from fileserver.client.history.past import AnySession
 from fileserver.client.selection.clashes import existing, existing_in
-from fileserver.client.session import expect
+from fileserver.client.session import Download, expect
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.queries import ReadRange
 from fileserver.model.sqlite_files import (
+    FRAME_HEADER,
     HEADER_BYTES,
+    PAGE_BYTES_MAX,
     ROLLBACK_SUFFIX,
     SHARED_MEMORY_SUFFIX,
+    WAL_HEADER,
     database_of,
     has_pages_to_restore,
     journals_of,
@@ -31,8 +35,8 @@ async def without_routine_deletions(
 ) -> list[Reversal]:
     """Leave out the companion files that SQLite has deleted itself, or doesn't need.
 
-    SQLite commits by deleting its rollback journal, so bringing that back would roll back the commit. A log returns
-    unless the database has changed since: it does no harm if SQLite has deleted it, and is needed if ``rm`` has.
+    SQLite commits by deleting its rollback journal, so bringing that back would roll back the commit. SQLite deletes
+    a log once the database has all of its pages. Any other log returns, unless the database has changed since.
     """
     by_name = {each.name: each for each in reversals}
     present = await existing(session, databases)
@@ -52,11 +56,63 @@ async def without_routine_deletions(
             return reversal.since >= database.since or await _is_uncommitted(session, reversal, database)
         if reversal.current and reversal.verdict is not UndoVerdict.SAME:
             return False
-        if database is not None:
-            return reversal.since > database.earlier
-        return name in present and reversal.since > present[name].version
+        if database is not None and reversal.since >= database.since:
+            return True
+        if database is None and name not in present:
+            return False
+        version = present[name].version if database is None else database.earlier
+        return reversal.since > version and not await _is_checkpointed(session, reversal, version)
 
     return [each for each in reversals if await is_needed(each)]
+
+
+async def _is_checkpointed(session: Streamer, log: Reversal, database_version: int) -> bool:
+    """Return whether a version of a database has all that its deleted write-ahead log has committed."""
+    if not log.earlier or not database_version:
+        return False
+    with suppress(NoSuchFileError, GoneError):
+        header = await _earlier_header(session, log, WAL_HEADER.size)
+        if len(header) < WAL_HEADER.size:
+            return not header
+        page_bytes, salt = WAL_HEADER.unpack(header)
+        if page_bytes > PAGE_BYTES_MAX:
+            return False
+        with await session.download(ReadRange(log.name, WAL_HEADER.size, VERSION_MAX, log.earlier)) as frames:
+            digests = await _committed_pages(frames, page_bytes, salt)
+        for number, digest in digests.items():
+            query = ReadRange(database_of(log.name), (number - 1) * page_bytes, page_bytes, database_version)
+            page = bytes_of(expect(Excerpt, await session.call(query)).content)
+            if sha256(page).digest() != digest:
+                return False
+        return bool(digests)
+    return False
+
+
+async def _committed_pages(frames: Download, page_bytes: int, salt: bytes) -> dict[int, bytes]:
+    """Return the digest of each page that a log has committed, by its number."""
+    committed: dict[int, bytes] = {}
+    uncommitted = {}
+    final_count = 0
+    async for frame in _split(frames, FRAME_HEADER.size + page_bytes):
+        number, page_count, frame_salt = FRAME_HEADER.unpack_from(frame)
+        if frame_salt == salt:
+            uncommitted[number] = sha256(frame[FRAME_HEADER.size :]).digest()
+            if page_count:
+                committed |= uncommitted
+                uncommitted = {}
+                final_count = page_count
+    return {number: digest for number, digest in committed.items() if 0 < number <= final_count}
+
+
+async def _split(download: Download, size_bytes: int) -> AsyncIterator[bytes]:
+    """Yield the complete records of a fixed size."""
+    rest = b""
+    while piece := await download.read():
+        rest += piece
+        end = len(rest) - len(rest) % size_bytes
+        for start in range(0, end, size_bytes):
+            yield rest[start : start + size_bytes]
+        rest = rest[end:]
 
 
 async def _is_uncommitted(session: Streamer, journal: Reversal, database: Reversal) -> bool:
@@ -81,8 +137,8 @@ async def _is_uncommitted(session: Streamer, journal: Reversal, database: Revers
     return False
 
 
-async def _earlier_header(session: AnySession, reversal: Reversal) -> bytes:
-    query = ReadRange(reversal.name, 0, HEADER_BYTES, reversal.earlier)
+async def _earlier_header(session: AnySession, reversal: Reversal, size_bytes: int = HEADER_BYTES) -> bytes:
+    query = ReadRange(reversal.name, 0, size_bytes, reversal.earlier)
     return bytes_of(expect(Excerpt, await session.call(query)).content)
 
 

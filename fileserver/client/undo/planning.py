@@ -243,6 +243,7 @@ async def plan_reversals(
     if query.only_deletes:
         reversals = await without_routine_deletions(session, reversals, databases)
         reversals = [await _counting_all_deletions(session, query, each, databases) for each in reversals]
+        earlier = {each.name: each.earlier for each in reversals}
     # The files that end up as they were, with the versions that they had.
     returning = {each.name: each.earlier for each in reversals if each.verdict is UndoVerdict.SAME}
     reversals = _with_unknown_databases([each for each in reversals if is_covered(each.name)], databases)

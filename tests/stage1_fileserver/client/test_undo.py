@@ -398,6 +398,40 @@ def test_a_database_gets_back_its_last_log(anna, top, deleted):
     assert contents(anna, top) == {"db": b"checkpointed", "db-wal": LOG + b"committed"}
 
 
+def files_of_a_session(directory, ending):
+    """Return a database and its log as they are just before the log is deleted."""
+    path = directory / "db"
+    with closing(sqlite3.connect(path, isolation_level=None)) as database:
+        database.executescript("pragma journal_mode=wal; create table t(v)")
+        database.execute("insert into t values(randomblob(400000))")
+        database.execute("pragma wal_checkpoint(restart)")  # The earlier frames stay in the file.
+        database.execute("update t set v = randomblob(200000)")
+        if ending == "vacuum":
+            database.execute("vacuum")
+        if ending == "truncate":
+            database.execute("pragma wal_checkpoint(truncate)")
+        files = {name: (directory / name).read_bytes() for name in ("db-wal", "db")}
+    if ending == "half-checkpoint":
+        files["db"] = path.read_bytes()[:8192] + files["db"][8192:]
+    elif ending != "kill":
+        files["db"] = path.read_bytes()
+    return files
+
+
+@pytest.mark.parametrize("loses_database", [False, True])
+@pytest.mark.parametrize("ending", ["close", "vacuum", "truncate", "kill", "half-checkpoint"])
+def test_a_deleted_log_returns_only_if_the_database_needs_it(anna, top, tmp_path, ending, loses_database):
+    files = files_of_a_session(tmp_path, ending)
+    for name, content in files.items():
+        last = anna.write(top + name, content)
+    anna.delete(top + "db-wal")
+    if loses_database:
+        anna.delete(top + "db")
+    is_needed = ending in ("kill", "half-checkpoint")
+    anna.undo(top if is_needed or not loses_database else top + "db", last + 1, only_deletes=True)
+    assert contents(anna, top) == (files if is_needed else {"db": files["db"]})
+
+
 def test_a_log_does_not_go_back_behind_its_database(anna, script, top):
     anna.write(top + "db-wal", LOG)
     since = script.append(top + "db-wal", "bad")
