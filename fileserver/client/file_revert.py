@@ -8,7 +8,7 @@ owner or mode, the file keeps its present ones.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
@@ -21,7 +21,7 @@ from fileserver.client.errors import (
     NoSuchFileError,
 )
 from fileserver.client.history.cluster_version import require_upgraded
-from fileserver.client.history.databases import refuse_split
+from fileserver.client.history.databases import journals_needed_by, refuse_split
 from fileserver.client.history.losses import beyond_history, without_rule
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
@@ -166,14 +166,27 @@ async def plan_loss(
     return lost
 
 
-async def _refuse_split(session: AnySession, name: Name, version: int, at: Chosen | None) -> None:
-    """Raise SplitDatabaseError if one file can't go back alone. Without an instant, only today's journals count."""
+async def refuse_split_reverts(session: AnySession, commands: Sequence[Command]) -> None:
+    """Raise SplitDatabaseError if a transaction reverts a database but doesn't name its journal, or the reverse."""
+    named = {getattr(command, "name", b"") for command in commands}
+    for command in commands:
+        if isinstance(command, Revert):
+            await _refuse_split(session, command.name, command.version, None, named)
+
+
+async def _refuse_split(
+    session: AnySession, name: Name, version: int, at: Chosen | None, named: Collection[Name] = ()
+) -> None:
+    """Raise SplitDatabaseError if one file can't go back alone. The caller takes care of the ``named`` files."""
     relatives = [each for each in pairs_with(name) if not is_too_long(each)]
-    left_out = dict.fromkeys(await existing(session, relatives), 0)
-    if at is not None:
+    earlier = dict.fromkeys(await existing(session, relatives), 0)
+    if at is None:
+        earlier |= await journals_needed_by(session, name, version)
+    else:
         for each in relatives:
             with suppress(NoSuchFileError, GoneError, DeniedError):
-                left_out[each] = await _version_at(session, each, at)
+                earlier[each] = await _version_at(session, each, at)
+    left_out = {each: then for each, then in earlier.items() if each not in named}
     await refuse_split(session, {name: version}, left_out)
 
 

@@ -155,11 +155,17 @@ class _Changes:
             return
         if self._session.held_locks or self._transfers_to_paths:
             await self._check_targets(commands)
-        self.version = await self._commit(commands)
         if Revert in map(type, commands):
-            from fileserver.client.file_revert import log_changed_expiries  # noqa: PLC0415 - few programs need it
+            await self._commit_reverts(commands)
+        else:
+            self.version = await self._commit(commands)
 
-            await log_changed_expiries(self._session, commands)
+    async def _commit_reverts(self, commands: list[TransactionCommand]) -> None:
+        from fileserver.client import file_revert  # noqa: PLC0415 - few programs need it
+
+        await file_revert.refuse_split_reverts(self._session, commands)
+        self.version = await self._commit(commands)
+        await file_revert.log_changed_expiries(self._session, commands)
 
     async def _commit(self, commands: list[TransactionCommand]) -> int:
         if self._attachments:

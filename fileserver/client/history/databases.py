@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from typing import Final
 
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, SplitDatabaseError
 from fileserver.client.history.past import AnySession
-from fileserver.client.session import expect
+from fileserver.client.history.transactions import find_reversal
+from fileserver.client.session import expect, versions_in
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import Name
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ReadRange
+from fileserver.model.queries import ListVersions, ReadRange
 from fileserver.model.sqlite_files import (
     MAGIC_BYTES,
     database_of,
@@ -21,6 +23,8 @@ from fileserver.model.sqlite_files import (
     how_to_checkpoint,
     journals_of,
 )
+
+_PAGE_VERSIONS: Final = 1000
 
 
 async def find_databases(session: AnySession, names: Iterable[Name], earlier: Mapping[Name, int]) -> set[Name]:
@@ -54,6 +58,30 @@ async def refuse_split(session: AnySession, changing: Mapping[Name, int], left_o
             was_in_use = bool(earlier[journal]) and bool(await _head_of(session, journal, earlier[journal]))
             if was_in_use or await _head_of(session, journal):
                 raise _split_by_revert(database, journal, is_only_at_target=not was_in_use and journal in left_out)
+
+
+async def journals_needed_by(session: AnySession, database: Name, version: int) -> dict[Name, int]:
+    """Return the journals that a version of a database has never been without, and their versions when it began."""
+    if database != database_of(database) or not has_magic_number(await _head_of(session, database, version)):
+        return {}
+    reversal = await find_reversal(session, database, version)
+    end = reversal.since if reversal else version + 1
+    journals = [each for each in journals_of(database) if not is_too_long(each)]
+    found = {each: await _version_in_use(session, each, version, end) for each in journals}
+    return {journal: then for journal, then in found.items() if then}
+
+
+async def _version_in_use(session: AnySession, journal: Name, start: int, end: int) -> int:
+    """Return a journal's version at ``start``; 0 if it was missing or empty then, or at any time before ``end``."""
+    with suppress(NoSuchFileError, DeniedError):
+        while page := versions_in(await session.call(ListVersions(journal, _PAGE_VERSIONS, end))):
+            for each in page:
+                if each.is_deletion or not each.file.size:
+                    return 0
+                if each.file.version <= start:
+                    return each.file.version
+            end = page[-1].file.version
+    return 0
 
 
 def _split_by_revert(database: Name, journal: Name, *, is_only_at_target: bool) -> SplitDatabaseError:

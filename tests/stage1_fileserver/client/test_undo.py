@@ -499,6 +499,41 @@ def test_taking_back_half_of_a_database_is_refused(anna, way):
     assert contents(anna, folder) == before
 
 
+@pytest.mark.parametrize("ending", ["delete", "truncate"])
+def test_a_version_from_the_middle_of_a_commit_does_not_come_back_alone(anna, top, tmp_path, ending):
+    with closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as database:
+        database.executescript("create table t(v); insert into t values(zeroblob(90000))")
+        database.executescript("pragma cache_size=1; begin; update t set v = randomblob(90000)")
+        anna.write(top + "db-journal", (tmp_path / "db-journal").read_bytes())
+        torn = anna.write(top + "db", (tmp_path / "db").read_bytes())
+        database.execute("commit")
+    whole = anna.write(top + "db", (tmp_path / "db").read_bytes())
+    if ending == "delete":
+        anna.delete(top + "db-journal")
+    else:
+        anna.truncate(top + "db-journal", 0)
+    commit_with_journal(anna, top + "db", "bad")
+    with pytest.raises(SplitDatabaseError, match="naming their folder"):
+        anna.revert(top + "db", torn)
+    anna.revert(top + "db", whole)
+    assert contents(anna, top) == {"db": (tmp_path / "db").read_bytes()}
+
+
+def test_a_transaction_reverts_a_database_only_together_with_its_log(anna):
+    anna.keep("together/")
+    good = {"db": b"SQLite format 3\0good", "db-wal": LOG + b"good"}
+    versions = {name: anna.write(f"together/{name}", content) for name, content in good.items()}
+    for name in good:
+        anna.append(f"together/{name}", "bad")
+    for name, version in versions.items():
+        with pytest.raises(SplitDatabaseError), anna.transaction() as changes:
+            changes.revert(f"together/{name}", version)
+    with anna.transaction() as changes:
+        for name, version in versions.items():
+            changes.revert(f"together/{name}", version)
+    assert contents(anna, "together/") == good
+
+
 def test_an_empty_journal_and_an_index_may_be_excluded(anna):
     anna.keep("idle/")
     anna.write("idle/db-wal", "")
