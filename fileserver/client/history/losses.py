@@ -29,6 +29,27 @@ async def without_rule(session: AnySession, prefix: Name, names: Collection[Name
     return {name for name in names if not is_kept(name)}
 
 
+async def pushed_out_of_history(
+    session: AnySession, uploads: Mapping[Name, int], replaced: Mapping[Name, File]
+) -> list[Name]:
+    """Return the files whose earlier versions an undo may push out of the history before it has uploaded them all.
+
+    Halfway through, the history needs space for what the mistake has written to the remaining files, and for the
+    uploads of the others. Large content counts only once it is replaced, so there the two sizes swap their roles.
+    """
+    if not uploads:
+        return []
+    limit_bytes = status_in(await session.call(GetStatus())).history_limit_bytes
+    small_bytes = large_bytes = 0
+    for name in uploads.keys() | replaced.keys():
+        sizes = uploads.get(name, 0), replaced[name].size if name in replaced else 0
+        small_bytes += max((size for size in sizes if size <= PIECE_BYTES), default=0)
+        large_bytes += max((size for size in sizes if size > PIECE_BYTES), default=0)
+    replaces_large = any(file.size > PIECE_BYTES for file in replaced.values())
+    overflows = small_bytes > limit_bytes or (replaces_large and large_bytes > limit_bytes)
+    return sorted(uploads) if overflows else []
+
+
 async def beyond_history(session: AnySession, unkept: Mapping[Name, File], uploads: Iterable[int] = ()) -> list[Name]:
     """Return the files whose content the history can't all hold, once they are replaced or deleted.
 

@@ -23,7 +23,7 @@ from fileserver.client.errors import (
 from fileserver.client.file_revert import Streamer, describe_files, log_expiring, log_permanent
 from fileserver.client.history.changes import Mistake, query_for
 from fileserver.client.history.databases import find_databases, refuse_split
-from fileserver.client.history.losses import beyond_history, without_rule
+from fileserver.client.history.losses import beyond_history, pushed_out_of_history, without_rule
 from fileserver.client.history.past import NAMED_MAX, AnySession, is_folder_name, unknown_texts
 from fileserver.client.selection.clashes import existing_in, explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
@@ -68,6 +68,8 @@ class UndoPlan:
     """The SQLite databases whose companion files are affected."""
     lost: list[Name] = attrs.Factory(list)
     """The `unkept` files whose content doesn't fit into the history either, so that it can't be brought back."""
+    pushed_out: list[Name] = attrs.Factory(list)
+    """The files whose earlier versions may leave the history because of the undo's own changes."""
     wider_folder: Name | None = None
     """If files are in the way because they were moved in from outside: the folder that also has their old names."""
     left_expiring: list[Name] = attrs.Factory(list)
@@ -277,6 +279,8 @@ async def plan_reversals(
     await _refuse_left_out_relatives(session, query, plan, earlier, is_covered)
     unkept = await existing_in(session, query.name, plan.unkept & plan.ready.keys())
     plan.lost = await beyond_history(session, unkept, (each.uploaded_bytes for each in plan.ready.values()))
+    uploads = {name: each.uploaded_bytes for name, each in plan.ready.items() if each.needs_upload}
+    plan.pushed_out = await pushed_out_of_history(session, uploads, unkept)
     return plan
 
 

@@ -15,13 +15,13 @@ import click
 
 from fileserver.cli.common import fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.confirmation import YES, can_ask, confirm
+from fileserver.cli.fs_commands.confirmation import YES, can_ask, confirm, confirm_loss
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
+    SET_A_RULE,
     advice_to_undo,
-    confirm_removal,
     report_blocked,
     report_conflicts,
     report_deadlines,
@@ -105,8 +105,8 @@ def undo(
     If a deleted file is skipped, any file that the changes wrote may be its only copy. Files are then replaced or
     deleted only if a retention rule keeps them.
 
-    This asks before it removes content for good; a script needs --yes for that. On a terminal, it also asks before it
-    deletes files, or takes back several users' changes.
+    This asks before it removes content for good, or if an interruption could; a script needs --yes for that. On a
+    terminal, it also asks before it deletes files, or takes back several users' changes.
     """
     try:
         exclusions = Exclusions(patterns)
@@ -125,12 +125,12 @@ def undo(
         job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan), allows_loss=True)
         is_refused = bool(plan.conflicts) and not skips_changed
         if dry_run:
-            confirm_removal(plan.lost, "", yes=yes, is_dry_run=True)
+            _confirm_loss(job, "", yes=yes, is_dry_run=True)
             _show_plan(plan, as_json=as_json)
             run(refuse_locked(client.session, [*plan.ready]))
         else:
             if not is_refused:
-                _confirm(plan, yes=yes)
+                _confirm(job, yes=yes)
                 with interruptible():
                     _run(client, job, name)
             _show_result(job, is_done=not is_refused, as_json=as_json)
@@ -170,16 +170,23 @@ def _report_buckets(plan: UndoPlan) -> None:
         warn(f"{shown(describe_files(plan.deleted_buckets), sys.stderr)}: {LOST_SETTINGS}")
 
 
-def _confirm(plan: UndoPlan, *, yes: bool) -> None:
+def _confirm(job: Undo, *, yes: bool) -> None:
     """Ask before a loss. Also ask a person before an undo whose period or user may well be mistaken."""
+    plan = job.plan
     doubts = _doubts(plan) if can_ask() and not yes else []
     for doubt in doubts:
         warn(doubt)
     question = f"Undo the changes to {_files(len(plan.ready))}?"
-    if plan.lost:
-        confirm_removal(plan.lost, question, yes=yes, is_dry_run=False)
+    if job.loss():
+        _confirm_loss(job, question, yes=yes, is_dry_run=False)
     elif doubts:
         confirm(question)
+
+
+def _confirm_loss(job: Undo, question: str, *, yes: bool, is_dry_run: bool) -> None:
+    if refusal := job.loss():
+        remedy = SET_A_RULE if job.plan.lost else "first raise history_bytes on the servers"
+        confirm_loss(shown(refusal.loss, sys.stderr), question, yes=yes, is_dry_run=is_dry_run, remedy=remedy)
 
 
 def _doubts(plan: UndoPlan) -> list[str]:
