@@ -91,9 +91,14 @@ async def listing_for(session: AnySession, mistake: Mistake) -> ListChanges:
 async def read_part(session: AnySession, query: ListChanges) -> Part:
     """Return the next part of a list. It can be empty without being the last. Raises ClientError."""
     try:
-        pages = [expect(ChangePage, page) for page in expect(list, await session.call(query))]
+        return await request_part(session, query)
     except UnsupportedError:
         return await _from_previous_release(session, query)
+
+
+async def request_part(session: AnySession, query: ListChanges) -> Part:
+    """Like `read_part`, but raise UnsupportedError rather than return a list that lacks renames."""
+    pages = [expect(ChangePage, page) for page in expect(list, await session.call(query))]
     scope = pages[-1].scope
     assert scope is not None, "the last page has it"
     rest = replace(query, first=scope.next, last=scope.last) if scope.next else None

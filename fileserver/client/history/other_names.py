@@ -16,13 +16,16 @@ from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
+from fileserver.client.history.changes import request_part
+from fileserver.client.history.former_names import has_earlier_versions
 from fileserver.client.history.log import events_between, newest_events, truncated_at
 from fileserver.client.session import Session, rule_set_in, run, versions_in
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListRules, ListVersions
+from fileserver.model.queries import ListAllVersions, ListChanges, ListRules, ListVersions
 
 BUDGET: Final = 10_000
 """How many versions and changes the search may fetch."""
@@ -30,6 +33,7 @@ LISTED_MAX: Final = 2000
 """How many it takes from one file or folder."""
 _REQUEST_COST: Final = 10
 """A request costs about as much as this many more versions or changes."""
+_NAMED_MAX: Final = 100
 _EARLIER: Final = (VersionKind.KEPT, VersionKind.RECENT)
 _T = TypeVar("_T")
 
@@ -50,6 +54,38 @@ def other_names(session: Session, name: Name, *, recursive: bool, version: int |
     except (ClientError, _BudgetError):
         search.is_complete = False
     return OtherNames(sorted(each for each in search.found if not search.is_purged(each)), search.is_complete)
+
+
+def renamed_across(session: Session, name: Name, *, recursive: bool) -> OtherNames:
+    """Complete a search that was cut short, from the renames among all known changes of a file or folder.
+
+    This takes about as long as the purge itself, however many versions other folders have.
+    """
+    folder = name.removesuffix(b"/") + b"/"
+    subjects = [name, folder] if recursive and not is_too_long(folder) else [name]
+    found: list[Name] = []
+    seen = {name, UNKNOWN_SOURCE}
+    try:
+        for other in _renames_of(session, dict.fromkeys(subjects)):
+            if other in seen or (recursive and other.startswith(folder)):
+                continue
+            if len(found) == _NAMED_MAX:
+                return OtherNames(sorted(found), is_complete=False)
+            seen.add(other)
+            if has_earlier_versions(session, other):
+                found.append(other)
+    except ClientError:
+        return OtherNames(sorted(found), is_complete=False)
+    return OtherNames(sorted(found), is_complete=True)
+
+
+def _renames_of(session: Session, subjects: Iterable[Name]) -> Iterator[Name]:
+    """Yield the other name of each rename from or to some files or folders."""
+    for subject in subjects:
+        query: ListChanges | None = ListChanges(name=subject)
+        while query is not None:
+            changes, _, query = run(request_part(session, query))
+            yield from (each.other_name for each in changes if each.other_name is not None)
 
 
 class _BudgetError(Exception):

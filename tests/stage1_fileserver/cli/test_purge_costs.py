@@ -52,7 +52,7 @@ def test_other_changes_are_not_fetched(client, name, found):
     assert session.items < 30
 
 
-def test_a_search_among_many_kept_versions_is_bounded_and_says_so(fs, client):
+def test_a_search_among_many_kept_versions_is_bounded(fs, client):
     client.keep("")
     save(client)
     churn(client)
@@ -60,7 +60,28 @@ def test_a_search_among_many_kept_versions_is_bounded_and_says_so(fs, client):
     assert other_names.other_names(session, b"conf/password", recursive=False) == ([b"conf/.password.tmp"], False)
     assert session.items < other_names.LISTED_MAX + 30
     done = fs("purge", "conf/password")
-    assert (done.returncode, b"cut short" in done.stderr) == (5, True)
+    assert (done.returncode, b"purge conf/.password.tmp" in done.stderr) == (5, True)
+
+
+@pytest.mark.parametrize("has_rule", [True, False])
+def test_the_purge_of_a_large_folder_succeeds_only_once_no_other_name_has_its_versions(fs, client, has_rule):
+    if has_rule:
+        client.keep("")
+    client.write("z/draft", "leaked")
+    client.rename("z/draft", "a-busy/password")
+    churn(client)
+    done = fs("purge", "-r", "a-busy/")
+    assert (done.returncode, b"purge z/draft" in done.stderr) == (5, True)
+    assert fs("purge", "z/draft").returncode == 0
+    churn(client)
+    done = fs("purge", "-r", "a-busy/")
+    assert (done.returncode, b"cut short" in done.stderr) == (0, False)
+
+
+def test_a_failed_list_of_renames_counts_as_incomplete(client):
+    save(client)
+    failing = CountingSession(client.session, 0)
+    assert other_names.renamed_across(failing, b"conf", recursive=True) == ([], False)
 
 
 def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file():

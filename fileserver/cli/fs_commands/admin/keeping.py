@@ -43,7 +43,7 @@ from fileserver.client.history.former_names import (
     has_earlier_versions,
     last_rename,
 )
-from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names
+from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names, renamed_across
 from fileserver.client.history.past import leave_out_command
 from fileserver.client.history.rules import list_rules, rule_prefix
 from fileserver.client.results import ruled
@@ -271,6 +271,10 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         # The purge removes the traces of a rename.
         others = other_names(client.session, encoded, recursive=recursive, version=version)
         is_cut_short = not others.is_complete
+        if is_cut_short:
+            rest = renamed_across(client.session, encoded, recursive=recursive)
+            others = OtherNames(sorted({*others.names, *rest.names}), rest.is_complete)
+        is_unfinished = not others.is_complete
         has_unknown_name = False
         if version is None:
             others, has_unknown_name = _with_former_names(client, encoded, others, recursive=recursive)
@@ -286,7 +290,9 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
             f"the purge is incomplete: versions remain under {counted(len(others.names), 'other name')}",
             Exit.PARTLY_DONE,
         )
-    # Every search in a large folder is cut short, so that alone is no failure. Nor is a purge with nothing to remove.
+    if is_unfinished:
+        fail("the purge may be incomplete: other names may still have versions", Exit.PARTLY_DONE)
+    # A purge with nothing to remove is no failure, or this file could never be purged with success.
     if is_cut_short and has_unknown_name and count:
         fail("the purge may be incomplete: the file was renamed, and its former name wasn't found", Exit.PARTLY_DONE)
 
