@@ -242,3 +242,16 @@ def test_the_cost_follows_the_period(monkeypatch):
         assert len(steps) < 30
     search = lister_for(store, ListChanges(name=b"s/"))
     assert ([each.version for each in search.changes() if each], search.scope.next) == ([*range(1, 21)], 21)
+
+
+def test_polling_reads_only_the_new_changes(monkeypatch):
+    """``/log?from=`` and ``log --since`` without a path send this query, often every second."""
+    monkeypatch.setattr(selection, "_LEAVES_AT_ONCE", 1)
+    store = small_store(has_rule=True)
+    for number in range(1000):
+        run(store, write(b"s/%d" % number))
+    assert store.history.first_version > 1
+    last = store.version
+    steps = [*lister_for(store, ListChanges(first=last - 1, is_unfiltered=True, name=b"s/")).changes()]
+    assert [each.version for each in steps if each] == [last - 1, last]
+    assert len(steps) <= 4
