@@ -238,7 +238,7 @@ REVERTS = [
 
 
 def test_the_examples(scene):
-    lines = re.findall(r"^bin/fs (.*)", GUIDE, re.MULTILINE)
+    lines = re.findall(r"^quintet-fs (.*)", GUIDE, re.MULTILINE)
     assert [scene.fs(line) for line in lines][-2:] == ["1\n", "6\n"]
 
 
