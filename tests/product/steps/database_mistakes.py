@@ -50,6 +50,16 @@ def _count_rows(files):
             return str(error)
 
 
+def _after_closing(files):
+    """Return a database once SQLite has checkpointed its log."""
+    with TemporaryDirectory() as folder:
+        for name, content in files.items():
+            Path(folder, name).write_bytes(content)
+        with closing(sqlite3.connect(Path(folder, _DATABASE))) as db:
+            db.execute("pragma wal_checkpoint(truncate)")
+        return Path(folder, _DATABASE).read_bytes()
+
+
 def _write(world, path, content):
     """Write a file as the admin, and return the cluster's version afterwards."""
     local = world.local / f"D{world.number()}"
@@ -97,6 +107,12 @@ def take_back_database(world, case):
     rows = _count_rows(world.observe(world.here).tree.under(name))
     expected = {_GOOD_ROWS, _ALL_ROWS} if obstacle else {_GOOD_ROWS}
     require(rows in expected, f"after the {command}, SQLite finds this in the database: {rows}")
+
+    if case == ("undo", ""):  # Now the program closes the database.
+        closed = _write(world, folder + _DATABASE, _after_closing(good))
+        world.manage("rm", folder + _LOG)
+        world.manage("undo", folder, "--since", closed, "--only-deletes")
+        require(name + _LOG not in world.observe(world.here).tree.files, "the log that SQLite has deleted is back")
 
     world.manage("rm", "-r", folder)
     world.adopt(world.here)
