@@ -43,6 +43,7 @@ from fileserver.model.commands import (
     Delete,
     Proposal,
     Revert,
+    SetAttributes,
 )
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
@@ -307,6 +308,8 @@ def _commands_for(reversal: Reversal) -> tuple[Command, ...]:
     name = reversal.name
     if not reversal.earlier:
         return (Delete(name, reversal.current),)
+    if reversal.attribute_changes:
+        return Check(name, reversal.current), SetAttributes(name, reversal.attribute_changes)
     if reversal.drops_ttl:
         return revert_as_permanent(name, reversal.earlier)
     return Check(name, reversal.current), Revert(name, reversal.earlier)

@@ -277,7 +277,8 @@ async def plan_reversals(
     if plan.unkept:
         await _spare_only_copies(session, query, plan, reversals)
     await _refuse_left_out_relatives(session, query, plan, earlier, is_covered)
-    unkept = await existing_in(session, query.name, plan.unkept & plan.ready.keys())
+    losing_content = {name for name, each in plan.ready.items() if not each.attribute_changes}
+    unkept = await existing_in(session, query.name, plan.unkept & losing_content)
     plan.lost = await beyond_history(session, unkept, (each.uploaded_bytes for each in plan.ready.values()))
     uploads = {name: each.uploaded_bytes for name, each in plan.ready.items() if each.needs_upload}
     plan.pushed_out = await pushed_out_of_history(session, uploads, unkept)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from fileserver.model.events import EventKind
-from fileserver.model.files import Name
+from fileserver.model.files import Attributes, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant
 
 UNKNOWN_SOURCE: Final = b""
@@ -73,6 +73,8 @@ class Reversal(NamedTuple):
     """
     ttl_seconds: int = 0
     """If `needs_upload`: the TTL with which a missing file comes back. Strict queries never get one."""
+    attribute_changes: Attributes = ()
+    """If any: these take the place of an upload, which can't remove a mode or an owner. Strict queries get none."""
 
 
 class UndoScope(NamedTuple):

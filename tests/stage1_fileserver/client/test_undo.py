@@ -587,6 +587,16 @@ def test_an_existing_file_keeps_its_deadline(anna, top, caplog):
     assert "will expire" in caplog.text
 
 
+@pytest.mark.parametrize("size", [10, LARGE])
+@pytest.mark.parametrize("attributes", [{}, {"colour": "red", "mode": "0100600"}])
+def test_a_first_chmod_or_chown_is_taken_back(anna, script, top, size, attributes):
+    anna.write(top + "a", bytes(size), attributes=attributes)
+    since = script.set_attributes(top + "a", {"mode": "0100777"})
+    script.set_attributes(top + "a", {"uid": "7", "gid": "7"})
+    assert [anna.undo(top, since, by="script") for _ in range(2)] == [1, 0]
+    assert (anna.info(top + "a").attributes, contents(anna, top)) == (attributes, {"a": bytes(size)})
+
+
 @pytest.mark.parametrize("way", ["undo", "revert"])
 @pytest.mark.parametrize("removal", ["delete", "rename"])
 @pytest.mark.parametrize(("written", "touched"), [(500, 500), (0, 500), (500, 0)])
@@ -733,6 +743,15 @@ def test_an_undo_is_refused_unless_an_interruption_would_lose_nothing(size, coun
                 run(job.run())
             client.undo("cut/", last + 1)
             assert contents(client, "cut/") == files
+
+
+def test_taking_back_a_first_chmod_needs_no_space_in_the_history():
+    with testing.cluster(history_bytes=LARGE + 1000) as cluster, Client(cluster.servers) as client:
+        for name in "modes/a", "modes/b":
+            last = client.write(name, bytes(LARGE))
+        for name in "modes/a", "modes/b":
+            client.set_attributes(name, {"mode": "0100777"})
+        assert client.undo("modes/", last + 1) == 2
 
 
 def test_an_undo_that_the_server_finds_too_large_for_one_transaction_saves_its_content_too():

@@ -456,6 +456,17 @@ def test_the_history_knows_the_ttl_of_a_deleted_or_expired_file():
     assert [(each.ttl_seconds, each.may_lose_expiry) for each in (of_old_client, after_restart)] == [(0, True)] * 2
 
 
+def test_a_first_mode_is_removed_without_an_upload_if_nothing_else_has_changed():
+    store = new_store()
+    with_mode = (("mode", "33152"),)
+    run(store, write(b"s/a", b"1"), write(b"s/b", b"1"))
+    run(store, propose(Write(b"s/a", b"1", 0, with_mode)), propose(Write(b"s/b", b"2", 0, with_mode)))
+    found = plan(store, 3, is_strict=False)
+    assert (found[b"s/a"].needs_upload, dict(found[b"s/a"].attribute_changes)["mode"]) == (False, "")
+    for each in found[b"s/b"], plan(store, 3)[b"s/a"]:
+        assert (each.needs_upload, each.attribute_changes) == (True, ())
+
+
 def test_a_version_without_a_recorded_ttl_may_lose_its_expiry():
     store = ruled_store(KEPT_DEADLINES_SINCE - 1)
     run(store, write(b"s/a"), delete(b"s/a"))

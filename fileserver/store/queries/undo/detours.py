@@ -13,9 +13,9 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from fileserver.model.attributes.metadata import after_overwrite
-from fileserver.model.attributes.metadata_table import COPY, attributes_after
+from fileserver.model.attributes.metadata_table import COPY, LASTING_ATTRIBUTES, attributes_after
 from fileserver.model.content.contents import Content
-from fileserver.model.files import Attributes, File, Name
+from fileserver.model.files import Attributes, File, Name, merged_attributes
 from fileserver.store.content.medium import is_equal
 from fileserver.store.queries.undo.period import FileStep
 from fileserver.store.queries.undo.timeline import Detour
@@ -78,6 +78,17 @@ def compare(state: State, name: Name, earlier: Earlier, later: Earlier, *, may_b
     if is_equal(left, right):
         return Likeness.SAME
     return Likeness.DIFFERENT if type(left) is type(right) is bytes else Likeness.UNREAD
+
+
+def access_changes(state: State, name: Name, earlier: Earlier, current: File) -> Attributes:
+    """Return the attributes to set if a file has gained a mode or an owner, and nothing but those has changed."""
+    old = dict(earlier.file.attributes)
+    if not any(key in LASTING_ATTRIBUTES and key not in old for key, _ in current.attributes):
+        return ()
+    changes = tuple((key, old.get(key, "")) for key in sorted(LASTING_ATTRIBUTES))
+    restored = current._replace(attributes=merged_attributes(current.attributes, changes))
+    likeness = compare(state, name, earlier, Earlier(restored, None), may_be_undo=False)
+    return changes if likeness is Likeness.SAME else ()
 
 
 def _content_of(state: State, version: Earlier) -> Content:

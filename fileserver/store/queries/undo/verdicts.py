@@ -12,7 +12,15 @@ from fileserver.model.keeping.ttls import lifetime_of
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import up_to_slash
-from fileserver.store.queries.undo.detours import HARMLESS, Earlier, Likeness, compare, condition_for, find_earlier
+from fileserver.store.queries.undo.detours import (
+    HARMLESS,
+    Earlier,
+    Likeness,
+    access_changes,
+    compare,
+    condition_for,
+    find_earlier,
+)
 from fileserver.store.queries.undo.from_history import instant_of
 from fileserver.store.queries.undo.from_rows import has_gap_after
 from fileserver.store.queries.undo.period import Period
@@ -113,6 +121,9 @@ def _bringing_back(
         reversal = _compared(state, reversal, earlier, current, timeline)
         if reversal.verdict is UndoVerdict.SAME:
             return reversal._replace(may_gain_expiry=bool(current.deadline_us) and may_have_been_permanent)
+        may_set_attributes = reversal.needs_upload and not period.query.is_strict
+        if may_set_attributes and (changes := access_changes(state, name, earlier, current)):
+            reversal = reversal._replace(needs_upload=False, uploaded_bytes=0, attribute_changes=changes)
     if _stays_expired(state, name, earlier, timeline, had_deadline):
         return reversal._replace(verdict=UndoVerdict.EXPIRED)
     if current is not None:
