@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import shlex
+import ssl
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,6 +21,7 @@ from fileserver.cli.fs_commands.first_run import accepts
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
 from fileserver.cli.terminal import visible
 from fileserver.client import Client, ClientError
+from fileserver.client.access.authority import unverified_context
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
@@ -172,16 +175,27 @@ def _statuses(
 
     def status_at(address: Address) -> ServerStatus:
         try:
-            with Client(address, timeout_seconds=ANSWER_SECONDS, tls=tls) as client:
-                return ServerStatus.parse(client.status())
+            return _status_of(address, tls)
         except (ClientError, CertificateError) as error:
-            if accepts(address):
-                click.echo(f"{address} runs, but can't be asked whether the cluster works: {error}", err=True)
+            if not accepts(address):
+                return ServerStatus()
+            # Verification fails if the directory was moved, a file is damaged, or the clock is wrong. It isn't needed:
+            # the request has no credentials, and the answer can only prevent the recovery.
+            with suppress(ClientError):
+                status = _status_of(address, unverified_context())
+                if status.cluster_id == f"{cluster_id:x}":
+                    return status
+            click.echo(f"{address} runs, but can't be asked whether the cluster works: {error}", err=True)
             return ServerStatus()
 
     with ThreadPoolExecutor(len(addresses)) as threads:
         statuses = dict(zip(addresses, threads.map(status_at, addresses), strict=True))
     return [each for address, each in statuses.items() if address in others or each.cluster_id == f"{cluster_id:x}"]
+
+
+def _status_of(address: Address, tls: TlsFiles | ssl.SSLContext | None) -> ServerStatus:
+    with Client(address, timeout_seconds=ANSWER_SECONDS, tls=tls) as client:
+        return ServerStatus.parse(client.status())
 
 
 def _refuse_if_the_cluster_works(server_id: int, ask: Callable[[], list[ServerStatus]]) -> None:

@@ -17,14 +17,19 @@ def fingerprint(der: bytes) -> str:
     return f"sha256:{sha256(der).hexdigest()}"
 
 
-def fetch_chain(host: str, port: int, timeout: float) -> list[bytes]:
-    """Return the certificates that a server sends, its own first. Raises OSError."""
+def unverified_context() -> ssl.SSLContext:
+    """Return a context that accepts any certificate, for connections that carry no secret."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def fetch_chain(host: str, port: int, timeout: float) -> list[bytes]:
+    """Return the certificates that a server sends, its own first. Raises OSError."""
     with (
         socket.create_connection((host, port), timeout) as plain,
-        context.wrap_socket(plain, server_hostname=host) as encrypted,
+        unverified_context().wrap_socket(plain, server_hostname=host) as encrypted,
     ):
         connection: Any = encrypted
         # The public method came with Python 3.13.

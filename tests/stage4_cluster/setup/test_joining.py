@@ -12,6 +12,7 @@ from contextlib import suppress
 
 import pytest
 
+from fileserver.cli import fileserver_recover
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
 from fileserver.client.session import run
 from fileserver.config import Address, load_config
@@ -310,6 +311,38 @@ def test_machines_join_again_after_a_lost_majority(site):
     assert first.prepare("join", token).returncode == 0
     first.start()
     second.wait_for_voters(2, 3)
+
+
+@pytest.mark.slow
+def test_recover_notices_a_working_cluster_whose_certificates_it_cannot_verify(site, tmp_path, monkeypatch):
+    first, second, third = site.machines[:3]
+    site.found().start()
+    for machine in (second, third):
+        assert machine.prepare("join", site.join_token).returncode == 0
+        machine.start()
+    third.wait_for_voters(1, 2, 3)
+    third.kill()
+    assert site.fs(first, "write", "precious", "only on the others").returncode == 0
+    monkeypatch.setattr(fileserver_recover, "tls_of", lambda _: None)  # The others run on machines of their own.
+
+    def assert_refused(directory):
+        done = invoke("fileserver", "recover", directory, "--yes")
+        assert done.returncode == 2
+        assert "the cluster works without server 3" in one_line(done)
+
+    # The directory records the absolute path of the CA's certificate.
+    moved = third.directory.rename(tmp_path / "moved")
+    assert_refused(moved)
+    (moved / "server-3/contact.json").unlink()
+    assert_refused(moved)
+
+    # An unrelated cluster that has taken over an old address is no obstacle.
+    first.kill()
+    second.kill()
+    shutil.rmtree(first.directory)
+    site.found().start()
+    until(lambda: first.status()["leader"], PATIENCE_SECONDS)
+    assert invoke("fileserver", "recover", moved, "--yes").returncode == 0
 
 
 @pytest.mark.slow
