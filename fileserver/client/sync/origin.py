@@ -18,8 +18,10 @@ _ATTRIBUTE: Final = "user.quintet.cluster"
 async def confirm_origin(transfer: Transfer) -> None:
     """Return only if the directory has followed no other cluster, would lose no file, or the user accepts the loss."""
     former = _recall(transfer)
-    present = transfer.client.first_cluster_id
-    if not former or former == present:
+    client = transfer.client
+    if former and not client.first_cluster_id:  # A server that has just started learns the id from its first leader.
+        await client.check_status()
+    if not former or former == client.first_cluster_id:
         return
     paths = sorted(map(os.fsdecode, await replaced_files(transfer, includes_deleted=True)))
     if not paths:

@@ -14,6 +14,9 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
+from fileserver.client.sync import follow
+from fileserver.client.sync.remote import Remote
+from fileserver.model.health.status import ServerStatus
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke
 
@@ -123,12 +126,43 @@ def test_a_restored_cluster_stops_the_follower(cluster: testing.Cluster, followe
     assert_stops(follower, {"old", "recent"})
 
 
-@pytest.mark.linux("extended attributes")
-def test_a_restarted_follower_remembers_its_cluster(cluster: testing.Cluster) -> None:
+def require_attributes() -> None:
     try:
         os.setxattr(".", "user.probe", b"")
     except OSError:
         pytest.skip("the temporary directory has no extended attributes")
+
+
+@pytest.mark.linux("extended attributes")
+def test_a_follower_may_start_before_its_cluster_has_a_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    require_attributes()
+    with testing.cluster(3) as cluster:
+        write(cluster, "old")
+        with following(cluster) as first:
+            names_with("old", first)
+        with Client(cluster.servers) as client:
+            client.rename("f/old", "f/renamed")
+        cluster.kill()
+        cluster.restart(1)
+        check_status = Remote.check_status
+
+        async def check_status_before_election(client: Remote) -> ServerStatus:
+            status = await check_status(client)
+            if status.cluster_id is None:
+                cluster.restart(2)
+            return status
+
+        monkeypatch.setattr(Remote, "check_status", check_status_before_election)
+        monkeypatch.setattr(follow, "_await_changes", lambda *_, **__: sys.exit(0))
+        done = invoke("fs", "--servers", cluster.servers[0], "get", "f/", "out", "--follow", "--delete")
+    assert done.returncode == 0, done.stderr
+    assert [path.name for path in Path("out").iterdir()] == ["renamed"]
+
+
+@pytest.mark.linux("extended attributes")
+def test_a_restarted_follower_remembers_its_cluster(cluster: testing.Cluster) -> None:
+    require_attributes()
     assert invoke("fs", "--servers", cluster.servers[0], "backup", "saved").returncode == 0
     write(cluster, "recent")
     with following(cluster) as first:
