@@ -43,6 +43,12 @@ def remember_origin(transfer: Transfer) -> None:
             os.setxattr(transfer.directory.path, _ATTRIBUTE, present.encode())
 
 
+def accept_origin(transfer: Transfer) -> None:
+    """Let a directory's follower continue at the present cluster, after a single pass has accepted the loss."""
+    if _recall(transfer):
+        remember_origin(transfer)
+
+
 def _recall(transfer: Transfer) -> str | None:
     if hasattr(os, "getxattr"):
         with suppress(OSError):

@@ -186,6 +186,23 @@ def test_a_restarted_follower_remembers_its_cluster(cluster: testing.Cluster) ->
         assert names_with("added", losing_nothing) == {"old", "renamed", "added"}
 
 
+@pytest.mark.linux("extended attributes")
+def test_a_single_pass_with_yes_lets_the_follower_start_again(cluster: testing.Cluster) -> None:
+    require_attributes()
+    Path("out").mkdir()
+    os.setxattr("out", "user.quintet.cluster", b"earlier")
+    get = ("fs", "--servers", cluster.servers[0], "get", "f/", "out")
+    for options in [("--yes",), ("--delete",), ("--delete", "--yes", "--dry-run")]:
+        assert invoke(*get, *options).returncode == 0
+        assert os.getxattr("out", "user.quintet.cluster") == b"earlier"
+    assert invoke(*get, "--delete", "--yes").returncode == 0
+
+    with Client(cluster.servers) as client:
+        client.rename("f/old", "f/renamed")
+    with following(cluster) as restarted:
+        assert names_with("renamed", restarted) == {"renamed"}
+
+
 def test_no_kind_of_removal_is_mistaken_for_a_loss(cluster: testing.Cluster, follower: Process) -> None:
     write(cluster, "purged", "expired", "moved/a b", "deleted/a", "last")
     names_with("last", follower)

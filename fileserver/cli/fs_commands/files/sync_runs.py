@@ -166,6 +166,11 @@ class _Download:
 
     async def _download_once(self) -> None:
         is_complete = await self._get.run()
+        options = self._run.options
+        if options.deletes and options.yes and not options.is_dry_run:
+            from fileserver.client.sync.origin import accept_origin  # noqa: PLC0415 - few commands need it
+
+            accept_origin(self._transfer)
         instant = self._transfer.client.shown_instant
         if instant is not None:
             announce(instant)
