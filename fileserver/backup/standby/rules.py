@@ -16,6 +16,7 @@ from typing import Final
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.reading import Side
 from fileserver.client import BadRequestError, DeniedError
+from fileserver.client.explicit_prefixes import starred
 from fileserver.client.session import rule_set_in
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.errors import Reason
@@ -58,7 +59,7 @@ class RuleCopier:
         # Narrow rules go first. After an interruption, they would otherwise seem to shorten the wide ones.
         for prefix, rule in reversed(ours.items()):
             covering = next((prefix[:end] for end in range(len(prefix), -1, -1) if prefix[:end] in theirs), prefix)
-            shown = prefix.decode(errors="replace")
+            shown = starred(prefix).decode(errors="replace")
             longer = _longer(rule, theirs.get(covering, rule))
             is_covered = covering in theirs and longer == replace(theirs[covering], name=prefix)
             if is_covered and their_protections.get(covering, NO_RULE_PROTECTION).is_locked_for(prefix):
@@ -78,7 +79,8 @@ class RuleCopier:
                     await self._pair.target.session.call(Proposal((longer,)))
             except DeniedError:
                 self._denied.add(longer)
-                if not is_covered:
+                # A folder that the source leaves out is usually too busy for a locked rule.
+                if rule.state == RuleState.KEEPING and not is_covered:
                     self._warn(
                         f"the rule for {shown!r} isn't copied: have the standby's own admin set it there with "
                         "bin/fs keep --lock; the copy needs only write permission"
@@ -96,7 +98,7 @@ class RuleCopier:
         theirs = self._protections[self._pair.target]
         for rule_prefix, protection in self._protections[self._pair.source].items():
             prefix = max(rule_prefix, self._pair.prefix, key=len)
-            shown = prefix.decode(errors="replace")
+            shown = starred(prefix).decode(errors="replace")
             covering = (theirs.get(prefix[:end], NO_RULE_PROTECTION) for end in range(len(prefix) + 1))
             if protection.is_locked_for(prefix) and not any(each.is_locked_for(prefix) for each in covering):
                 self._warn(f"the lock on {shown!r} isn't copied: run bin/fs keep --lock in the standby too")

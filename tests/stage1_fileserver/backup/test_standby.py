@@ -14,7 +14,7 @@ import pytest
 
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.drift import DriftFinder
-from fileserver.client import BadRequestError, Client, NoSuchFileError
+from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError
 from fileserver.client.core.connection import Connection
 from fileserver.client.drivers.blocking import _Channel
 from fileserver.client.session import run
@@ -34,6 +34,7 @@ from fileserver.model.content.digests import BLOCK_BYTES
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import flags_of, with_flags
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import Dump, ListCopyRecords, ReadRange
 from fileserver.store.tables.amendments import AMENDMENTS_MAX
 from tests.support.programs import invoke, one_line
@@ -258,6 +259,33 @@ def test_protection_that_stays_behind_is_reported(source, target, top):
     holds, lock = warnings
     assert f"legal holds in '{top}'" in holds
     assert f"the lock on '{top}ours/'" in lock
+
+
+def test_advice_about_a_rule_has_a_prefix_that_keep_accepts(source, target, top):
+    source.keep(top + "log*", days=30, lock=True), source.write(top + "a", "1")
+    target.keep(top + "log*", days=7)
+    source.keep(top + "conf*", days=30), target.keep(top + "conf*", days=7, lock=True)
+    warnings = []
+    with following(source, target, top, warn=warnings.append) as standby:
+        catch_up(standby, source)
+    assert [re.findall("'(folder.*?)'", each) for each in warnings] == [[top + "log*"], [top + "conf*"]]
+
+
+def test_the_standby_is_not_told_to_lock_a_folder_that_is_left_out(source, target, top, monkeypatch):
+    source.keep(top, days=30), source.write(top + "a", "1")
+    run(source.session.call(Proposal((SetRule(f"{top}tmp/".encode(), int(RuleState.SUSPENDED), 0, 0),))))
+    call, warnings = target.session.call, []
+
+    def deny_rules(request):
+        if isinstance(request, Proposal) and isinstance(request.commands[0], SetRule):
+            raise DeniedError("not an admin")
+        return call(request)
+
+    monkeypatch.setattr(target.session, "call", deny_rules)
+    with following(source, target, top, warn=warnings.append) as standby:
+        catch_up(standby, source)
+    (advice,) = warnings
+    assert advice.startswith(f"the rule for {top!r} isn't copied")
 
 
 @pytest.mark.parametrize("reason", [Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL])
