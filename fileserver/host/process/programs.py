@@ -47,7 +47,7 @@ def as_typed(text: str) -> str:
 def advice_as_typed(message: str) -> str:
     """Apply `as_typed` only to the commands that a message recommends, since it may also name a file ``bin/fs``."""
     return re.sub(
-        r"(\b(?:as|check|run|see|use|with) |; |`)bin/\w+(?= [-a-z])", lambda match: as_typed(match[0]), message
+        r"(\b(?:as|check|run|see|sudo|use|with) |; |`)bin/\w+(?= [-a-z])", lambda match: as_typed(match[0]), message
     )
 
 

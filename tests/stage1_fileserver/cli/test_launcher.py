@@ -155,7 +155,8 @@ def test_the_advice_of_servers_names_the_installed_program(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["/usr/bin/quintet-fs"])
-    for message in (str(NEEDS_TLS), "they work again: check bin/fs users", *(reason.value for reason in Reason)):
+    own_advice = "they work again: check bin/fs users", "for a join token, run sudo bin/fs members invite"
+    for message in (str(NEEDS_TLS), *own_advice, *(reason.value for reason in Reason)):
         warn(message)
     said = capsys.readouterr().err
     assert "use quintet-fs --ca" in said
