@@ -540,8 +540,7 @@ class Client:
             lock: a held lock or a term. Nothing is changed once it is lost.
 
         Raises:
-            DataLossError: neither a retention rule nor the history would keep content that is replaced or deleted,
-                or an interruption could lose earlier versions that only the history has.
+            DataLossError: neither a retention rule nor the history would keep content that is replaced or deleted.
             SplitDatabaseError: a SQLite database would go back without its journal, or the reverse.
             ChangedAgainError: a file has a later change that isn't being taken back, or is half of a rename.
             UnknownPastError: neither a retention rule nor the history has an earlier state.

@@ -16,7 +16,6 @@ from fileserver.client.errors import (
     BadRequestError,
     ChangedAgainError,
     ClientError,
-    DataLossError,
     DeniedError,
     GoneError,
     LockHeldError,
@@ -25,7 +24,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.file_revert import Streamer, commands_max_of, describe_files, describe_loss, revert_as_permanent
+from fileserver.client.file_revert import Streamer, commands_max_of, refuse_loss, revert_as_permanent
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import expect
@@ -49,7 +48,6 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.locks.lock_marks import is_lock
-from fileserver.model.names import path_of
 from fileserver.model.queries import MayWrite
 from fileserver.model.sqlite_files import database_of
 
@@ -74,19 +72,10 @@ class Undo:
     transactions: list[int] = attrs.field(factory=list, init=False)
     """The last version of each transaction."""
 
-    def loss(self) -> DataLossError | None:
-        """Return the refusal that the user has to override, if content would or could be lost for good."""
-        lost = self.plan.lost
-        is_atomic = not self.plan.pushed_out or len(self._batches()) <= 1
-        endangered = [] if is_atomic else self.plan.pushed_out
-        clauses = [describe_loss(lost)] if lost else []
-        if endangered:
-            clauses.append(
-                "if the undo is interrupted, even by a full quota, the earlier content of "
-                f"{describe_files(endangered)} may be lost, because the undo's own changes push it out of the history"
-            )
-        paths = [path_of(name).decode(errors="replace") for name in sorted({*lost, *endangered})]
-        return DataLossError("; ".join(clauses), paths) if clauses else None
+    def endangered(self) -> list[Name]:
+        """Return the files whose earlier versions an interruption could lose."""
+        pushed_out = self.plan.pushed_out
+        return pushed_out if pushed_out and len(self._batches()) > 1 else []
 
     def _batches(self) -> list[list[Reversal]]:
         return [*batches_of(self.plan.ready.values(), commands_max_of(self._session))]
@@ -97,13 +86,13 @@ class Undo:
         Raises:
             ChangedAgainError: files are in the way, unless they are to be skipped. If that only shows after the first
                 batch, the other files are done first.
-            DataLossError: there is a `loss`, unless that is allowed.
+            DataLossError: content would be removed for good, unless that is allowed.
             BadRequestError: the temporary directory has no space for the earlier content.
             OutcomeUnknownError: another error has come after the first batch.
         """
         self._refuse_if_in_the_way()
-        if not self._allows_loss and (refusal := self.loss()):
-            raise refusal
+        if not self._allows_loss:
+            refuse_loss(self.plan.lost)
         pending = deque(self._batches())
         with new_spool() as spool:
             versions = EarlierVersions(self._session, spool)

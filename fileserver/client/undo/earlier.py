@@ -2,7 +2,7 @@
 
 An undo's own changes push older ones out of the history, together with the content that its later batches need. So an
 undo with several batches saves that content before its first change. An interruption would lose what has been pushed
-out, so `Undo.loss` requires consent if the undo is large enough for that.
+out; see `Undo.endangered`.
 
 The history's limit doesn't bound that content, because the past of a renamed or appended file shares its bytes with a
 current file. If it can't all be saved, the undo is refused, since it might destroy versions that it still needs.

@@ -274,16 +274,19 @@ def test_the_advised_rule_lets_a_refused_undo_lose_nothing(files, top, undo):
         assert files.read(f"{top}old/{number}", version=since + number).content == content
 
 
-def test_an_undo_that_an_interruption_could_ruin_takes_consent(files, top, undo):
+def test_only_a_person_is_asked_about_an_undo_that_an_interruption_could_ruin(files, top, undo, monkeypatch):
     count = applying.BATCH_FILES + 100
     with files.transaction() as changes:
         for number in range(count):
             changes.write(f"{top}{number}", bytes(1700))
     files.delete_all(top)
-    refused = undo("--since", changes.version + 1)
-    assert (refused.returncode, b"if the undo is interrupted" in refused.stderr) == (2, True)
+    with monkeypatch.context() as terminal:
+        terminal.setattr("fileserver.cli.fs_commands.confirmation.can_ask", lambda: True)
+        terminal.setattr("fileserver.cli.fs_commands.confirmation.agrees", lambda _: False)
+        declined = undo("--since", changes.version + 1)
+    assert (declined.returncode, b"an interruption could lose" in declined.stderr) == (2, True)
     assert not files.list(top)
-    assert undo("--since", changes.version + 1, "--yes").returncode == 0
+    assert undo("--since", changes.version + 1).returncode == 0
     assert len(files.list(top)) == count
 
 

@@ -20,7 +20,6 @@ from fileserver.client import (
     BadRequestError,
     ChangedAgainError,
     Client,
-    DataLossError,
     DeniedError,
     GoneError,
     LockLostError,
@@ -705,13 +704,13 @@ def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_histor
         for name, content in files.items():
             last = client.write(f"small/{name}", content)
         client.delete_all("small/")
-        assert client.undo("small/", last + 1, allow_loss=True) == len(files)
+        assert client.undo("small/", last + 1) == len(files)
         assert contents(client, "small/") == files
 
 
 @pytest.mark.parametrize("size", [1000, LARGE])
 @pytest.mark.parametrize("count", [10, 15])
-def test_an_undo_is_refused_unless_an_interruption_would_lose_nothing(size, count, monkeypatch):
+def test_an_undo_knows_whether_an_interruption_could_lose_files(size, count, monkeypatch):
     """Small files are deleted. Of the large ones, the mistake has inflated the first half and emptied the others."""
     monkeypatch.setattr(applying, "BATCH_FILES", 2)
     half = count // 2
@@ -726,7 +725,6 @@ def test_an_undo_is_refused_unless_an_interruption_would_lose_nothing(size, coun
         else:
             for number, name in enumerate(files):
                 client.write(f"cut/{name}", bytes(size if number < half else 0))
-        damaged = contents(client, "cut/")
         plan = run(plan_undo(client.session, Mistake(b"cut/", last + 1)))
 
         def interrupt(done):
@@ -734,15 +732,12 @@ def test_an_undo_is_refused_unless_an_interruption_would_lose_nothing(size, coun
                 raise KeyboardInterrupt
 
         job = Undo(client.session, plan, on_progress=interrupt)
-        if count == 15:
-            with pytest.raises(DataLossError, match="if the undo is interrupted"):
-                run(job.run())
-            assert contents(client, "cut/") == damaged
-        else:
+        assert bool(job.endangered()) is (count == 15)
+        if not job.endangered():
             with pytest.raises(KeyboardInterrupt):
                 run(job.run())
-            client.undo("cut/", last + 1)
-            assert contents(client, "cut/") == files
+        client.undo("cut/", last + 1)
+        assert contents(client, "cut/") == files
 
 
 def test_taking_back_a_first_chmod_needs_no_space_in_the_history():
@@ -778,7 +773,7 @@ def test_an_undo_of_a_random_mistake_completes_although_it_overflows_the_history
         if chance.random() < 0.5:
             client.append("random/00", b"bad")
         client.delete_all("random/")
-        assert client.undo("random/", last + 1, allow_loss=True) == len(files)
+        assert client.undo("random/", last + 1) == len(files)
         assert contents(client, "random/") == files
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final
 
 from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.confirmation import confirm_loss
@@ -17,8 +16,6 @@ from fileserver.client.history.changes import Mistake
 from fileserver.client.session import run
 from fileserver.client.undo.inverse import inverses_of
 from fileserver.client.undo.planning import MAY_BE_ONLY_COPY
-
-SET_A_RULE: Final = "first set a retention rule for its folder with keep"
 
 
 def report_permanent(names: Sequence[bytes], verb: str) -> None:
@@ -65,7 +62,8 @@ def confirm_removal(lost: Sequence[bytes], question: str, *, yes: bool, is_dry_r
     """Ask before the current content of some files is removed for good."""
     if lost:
         loss = shown(describe_loss(lost), sys.stderr)
-        confirm_loss(loss, question, yes=yes, is_dry_run=is_dry_run, remedy=SET_A_RULE)
+        remedy = "first set a retention rule for its folder with keep"
+        confirm_loss(loss, question, yes=yes, is_dry_run=is_dry_run, remedy=remedy)
 
 
 def advice_to_undo(client: Client, name: bytes, transactions: Sequence[int], count: int) -> str:

@@ -15,13 +15,13 @@ import click
 
 from fileserver.cli.common import fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.confirmation import YES, can_ask, confirm, confirm_loss
+from fileserver.cli.fs_commands.confirmation import YES, can_ask, confirm
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
-    SET_A_RULE,
     advice_to_undo,
+    confirm_removal,
     report_blocked,
     report_conflicts,
     report_deadlines,
@@ -105,8 +105,8 @@ def undo(
     If a deleted file is skipped, any file that the changes wrote may be its only copy. Files are then replaced or
     deleted only if a retention rule keeps them.
 
-    This asks before it removes content for good, or if an interruption could; a script needs --yes for that. On a
-    terminal, it also asks before it deletes files, or takes back several users' changes.
+    This asks before it removes content for good; a script needs --yes for that. On a terminal, it also asks before it
+    deletes files or takes back several users' changes, and if an interruption could lose earlier versions.
     """
     try:
         exclusions = Exclusions(patterns)
@@ -124,8 +124,10 @@ def undo(
         report_blocked(plan.blocked, "undo")
         job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan), allows_loss=True)
         is_refused = bool(plan.conflicts) and not skips_changed
+        if not is_refused:
+            _report_endangered(job)
         if dry_run:
-            _confirm_loss(job, "", yes=yes, is_dry_run=True)
+            confirm_removal(plan.lost, "", yes=yes, is_dry_run=True)
             _show_plan(plan, as_json=as_json)
             run(refuse_locked(client.session, [*plan.ready]))
         else:
@@ -170,23 +172,28 @@ def _report_buckets(plan: UndoPlan) -> None:
         warn(f"{shown(describe_files(plan.deleted_buckets), sys.stderr)}: {LOST_SETTINGS}")
 
 
+def _report_endangered(job: Undo) -> None:
+    if names := job.endangered():
+        warn(
+            "let this undo run to its end, and raise a tight quota first: its own changes push the earlier content of "
+            f"{shown(describe_files(names), sys.stderr)} out of the history, so an interruption could lose that"
+        )
+
+
 def _confirm(job: Undo, *, yes: bool) -> None:
-    """Ask before a loss. Also ask a person before an undo whose period or user may well be mistaken."""
+    """Ask before a loss. Also ask a person before an undo that may well be mistaken, or must not be interrupted.
+
+    A script goes ahead with those. If it were refused, other changes would soon push the same versions out.
+    """
     plan = job.plan
     doubts = _doubts(plan) if can_ask() and not yes else []
     for doubt in doubts:
         warn(doubt)
     question = f"Undo the changes to {_files(len(plan.ready))}?"
-    if job.loss():
-        _confirm_loss(job, question, yes=yes, is_dry_run=False)
-    elif doubts:
-        confirm(question)
-
-
-def _confirm_loss(job: Undo, question: str, *, yes: bool, is_dry_run: bool) -> None:
-    if refusal := job.loss():
-        remedy = SET_A_RULE if job.plan.lost else "first raise history_bytes on the servers"
-        confirm_loss(shown(refusal.loss, sys.stderr), question, yes=yes, is_dry_run=is_dry_run, remedy=remedy)
+    if plan.lost:
+        confirm_removal(plan.lost, question, yes=yes, is_dry_run=False)
+    elif doubts or job.endangered():
+        confirm(question, yes=yes)
 
 
 def _doubts(plan: UndoPlan) -> list[str]:
@@ -202,7 +209,7 @@ def _doubts(plan: UndoPlan) -> list[str]:
 
 def _run(client: Client, job: Undo, name: Name) -> None:
     """Apply the undo, and print its inverse command, even if it stops halfway."""
-    if len(job.plan.ready) > BATCH_FILES:
+    if len(job.plan.ready) > BATCH_FILES and not job.endangered():
         warn(f"{len(job.plan.ready):,} files are changed in batches; if this is interrupted, run it again")
     try:
         with suppress(ChangedAgainError):  # The plan names these files.

@@ -6,7 +6,7 @@ import { WouldLose } from "./requests.js";
 
 /** Return whether the user accepts a loss. `verb` names the action. */
 export async function confirmLoss(loss, verb) {
-  const hint = "Versioning is off, and the history can't hold both the current and the earlier content. Download what you need first.";
+  const hint = "Versioning is off, and it doesn't fit into the history. Download it first, or turn versioning on.";
   const pressed = await ask({
     title: "This can't be undone",
     content: [element("p", {}, loss.message), element("p", { class: "hint" }, hint)],

@@ -51,10 +51,10 @@ export class Unknown extends Error {
   }
 }
 
-/** An undo or a revert would remove content for good, or could if it were interrupted. */
+/** An undo or a revert would remove the current content of some files for good. */
 export class WouldLose extends Error {
   constructor(paths) {
-    super(`Content of ${someOf(paths)} may be lost for good.`);
+    super(`The current content of ${someOf(paths)} can't be brought back afterwards.`);
   }
 }
 

@@ -121,7 +121,7 @@ async def _undo(mistake: Mistake, options: _Options, own: _Session, session: Str
     if options.is_dry_run:
         if plan.conflicts and not options.skips_changed:
             raise _in_the_way(job, [])
-        return _describe(plan, len(plan.ready)) | {"undo": [], "plan": _describe_effects(job)}
+        return _describe(plan, len(plan.ready)) | {"undo": [], "plan": _describe_effects(plan)}
     try:
         with suppress(ChangedAgainError):  # The plan names these files.
             await job.run()
@@ -160,16 +160,14 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
     return {"undone": count, "skipped": _paths(plan.skipped), **counts, **describe_unknown(plan.unknown)}
 
 
-def _describe_effects(job: Undo) -> dict[str, list[str]]:
-    plan = job.plan
-    refusal = job.loss()
+def _describe_effects(plan: UndoPlan) -> dict[str, list[str]]:
     files = plan.ready.values()
     return {
         "brought_back": _paths([each.name for each in files if not each.current]),
         "replaced": _paths([each.name for each in files if each.current and each.earlier]),
         "deleted": _paths([each.name for each in files if each.current and not each.earlier]),
         "not_kept": _paths([name for name in plan.unkept if name in plan.ready]),
-        "would_lose": sorted(refusal.paths) if refusal else [],
+        "would_lose": _paths(plan.lost),
     }
 
 
