@@ -34,7 +34,7 @@ from fileserver.gateway.rest.undo_session import UndoSession, describe_inverses
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.access.users import USER_BYTES_MAX
-from fileserver.model.commands import Cas, Command, Delete, Proposal, Revert
+from fileserver.model.commands import Cas, Command, Delete, Proposal, Revert, SetAttributes
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Instant
@@ -108,7 +108,7 @@ class _Session(UndoSession):
     def _announce(self, commands: Sequence[Command]) -> None:
         if not isinstance(self.upstream, KeyedUpstream):
             return
-        changed = {each.name for each in commands if isinstance(each, Cas | Delete | Revert)}
+        changed = {each.name for each in commands if isinstance(each, Cas | Delete | Revert | SetAttributes)}
         if changed != self.plan.ready.keys():
             raise UnsupportedKey("this undo needs several transactions; leave out the key, since it is safe to repeat")
         announce(self.upstream, Outcome.fixed(json_response(_describe(self.plan, len(changed)), "no-store")))

@@ -168,6 +168,15 @@ def test_large_content_is_compared_and_streamed(web: Web, monkeypatch: pytest.Mo
     assert send().json["undone"] == int(has_key)
 
 
+def test_a_first_chmod_is_taken_back_with_a_key() -> None:
+    with alone() as port, web_next_to(port) as web, Client([f"127.0.0.1:{port}"]) as client:
+        client.write("a", "good")
+        since = client.set_attributes("a", {"mode": "0100777"})
+        send = partial(web, "POST", f"/undo?prefix=a&since={since}", Idempotency_Key="key")
+        assert [send().json.get("undone") for _ in range(2)] == [1, 1]
+        assert "mode" not in client.info("a").attributes
+
+
 def test_a_key_is_refused_for_several_transactions(web: Web, folder: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applying, "BATCH_FILES", 2)
     since, *_ = [put(web, folder + name) for name in "abc"]
