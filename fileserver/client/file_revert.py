@@ -126,7 +126,7 @@ async def revert_version(
     try:
         new_version = expect(int, await session.call(Proposal(tuple(commands), is_transaction=len(commands) > 1)))
     except NoSuchFileError:
-        from_history = await find_reversal(session, name, version)
+        from_history = await find_reversal(session, name, version, is_strict=False)
         ttl_seconds = from_history.ttl_seconds if from_history else 0
         new_version = await _write_again(session, name, version, if_version, conditions, ttl_seconds)
     after = before

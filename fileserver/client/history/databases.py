@@ -64,7 +64,7 @@ async def journals_needed_by(session: AnySession, database: Name, version: int) 
     """Return the journals that a version of a database has never been without, and their versions when it began."""
     if database != database_of(database) or not has_magic_number(await _head_of(session, database, version)):
         return {}
-    reversal = await find_reversal(session, database, version)
+    reversal = await find_reversal(session, database, version, is_strict=True)
     end = reversal.since if reversal else version + 1
     journals = [each for each in journals_of(database) if not is_too_long(each)]
     found = {each: await _version_in_use(session, each, version, end) for each in journals}

@@ -50,11 +50,14 @@ async def find_transaction_end(session: AnySession, folder: Name, version: int) 
     return end
 
 
-async def find_reversal(session: AnySession, name: Name, version: int) -> Reversal | None:
-    """Return how an undo of all later changes would return a file to a version; None if the server can't tell."""
+async def find_reversal(session: AnySession, name: Name, version: int, *, is_strict: bool) -> Reversal | None:
+    """Return how an undo of all later changes would return a file to a version; None if the server can't tell.
+
+    The previous release answers only a strict query, which gets no TTL.
+    """
     with suppress(BadRequestError, DeniedError):
         first = await find_transaction_end(session, name, version) + 1
-        for page in expect(list, await session.call(PreviewUndo(first, name=name, is_strict=False))):
+        for page in expect(list, await session.call(PreviewUndo(first, name=name, is_strict=is_strict))):
             for reversal in expect(UndoPage, page).reversals:
                 if reversal.name == name and reversal.earlier == version:
                     return reversal
