@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from itertools import pairwise, product, starmap
 from typing import Final, NamedTuple, TypeVar
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
@@ -21,7 +21,7 @@ from fileserver.client.history.former_names import has_earlier_versions
 from fileserver.client.history.log import events_between, newest_events, truncated_at
 from fileserver.client.session import Session, rule_set_in, run, versions_in
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import Name
+from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE
 from fileserver.model.names import is_too_long
@@ -56,7 +56,7 @@ def other_names(session: Session, name: Name, *, recursive: bool, version: int |
     return OtherNames(sorted(each for each in search.found if not search.is_purged(each)), search.is_complete)
 
 
-def renamed_across(session: Session, name: Name, *, recursive: bool) -> OtherNames:
+def renamed_across(session: Session, name: Name, *, recursive: bool, version: int | None = None) -> OtherNames:
     """Complete a search that was cut short, from the renames among all known changes of a file or folder.
 
     This takes about as long as the purge itself, however many versions other folders have.
@@ -72,11 +72,24 @@ def renamed_across(session: Session, name: Name, *, recursive: bool) -> OtherNam
             if len(found) == _NAMED_MAX:
                 return OtherNames(sorted(found), is_complete=False)
             seen.add(other)
-            if has_earlier_versions(session, other):
+            if has_earlier_versions(session, other) and (version is None or _may_share(session, name, version, other)):
                 found.append(other)
     except ClientError:
         return OtherNames(sorted(found), is_complete=False)
     return OtherNames(sorted(found), is_complete=True)
+
+
+def _may_share(session: Session, name: Name, version: int, other: Name) -> bool:
+    """Return whether one version of a file may also be an earlier version of another name."""
+    own = versions_in(run(session.call(ListVersions(name, 1, min(version + 1, VERSION_MAX)))))
+    theirs = versions_in(run(session.call(ListVersions(other, LISTED_MAX))))
+    purged = [each.file for each in own if not each.is_deletion]
+    earlier = [each.file for each in theirs if each.kind in _EARLIER]
+    return len(theirs) == LISTED_MAX or any(starmap(_is_same_file, product(purged, earlier)))
+
+
+def _is_same_file(one: File, other: File) -> bool:
+    return one.identity == other.identity or (one.modified_us, one.size) == (other.modified_us, other.size)
 
 
 def _renames_of(session: Session, subjects: Iterable[Name]) -> Iterator[Name]:

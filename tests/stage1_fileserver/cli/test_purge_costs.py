@@ -78,6 +78,19 @@ def test_the_purge_of_a_large_folder_succeeds_only_once_no_other_name_has_its_ve
     assert (done.returncode, b"cut short" in done.stderr) == (0, False)
 
 
+@pytest.mark.parametrize("is_related", [False, True])
+def test_the_purge_of_one_version_ignores_the_renames_of_other_versions(fs, client, is_related):
+    client.keep("")
+    churn(client)
+    renamed = client.write("report", "of last year")
+    client.rename("report", "z/archive")
+    client.write("z/archive", "corrected")
+    leaked = client.write("report", "leaked")
+    client.write("report", "clean")
+    done = fs("purge", "report", "--version", str(renamed if is_related else leaked))
+    assert (done.returncode, b"purge z/archive" in done.stderr) == (5 if is_related else 0, is_related)
+
+
 def test_a_failed_list_of_renames_counts_as_incomplete(client):
     save(client)
     failing = CountingSession(client.session, 0)

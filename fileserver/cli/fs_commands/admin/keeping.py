@@ -272,7 +272,7 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         others = other_names(client.session, encoded, recursive=recursive, version=version)
         is_cut_short = not others.is_complete
         if is_cut_short:
-            rest = renamed_across(client.session, encoded, recursive=recursive)
+            rest = renamed_across(client.session, encoded, recursive=recursive, version=version)
             others = OtherNames(sorted({*others.names, *rest.names}), rest.is_complete)
         is_unfinished = not others.is_complete
         has_unknown_name = False
