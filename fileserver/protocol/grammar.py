@@ -510,7 +510,7 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),
     Syntax("set-domain <numbytes>", commands.SetDomain,
         content=NUMBYTES, content_bytes_max=DOMAIN_BYTES_MAX, once=True),
-    Syntax("remove-domain <name>", commands.RemoveDomain, name=WORD, once=True),
+    Syntax("remove-domain <name>", commands.RemoveDomain, name=NAME, once=True),
     Syntax("members <index> <numbytes>", admin.ChangeMembers,
         members_index=VERSION, document=NUMBYTES, content_bytes_max=PIECE_BYTES),
     Syntax("invite <seconds>", admin.Invite, seconds=SECONDS),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from itertools import pairwise
 
+import attrs
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -12,6 +13,7 @@ from hypothesis import strategies as st
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader, Stop
 from fileserver.model.commands import (
     ANY_VERSION,
+    DECLARATIONS,
     KEEP_EXPTIME,
     Append,
     BeginImport,
@@ -32,8 +34,10 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.content.contents import PIECE_BYTES
-from fileserver.model.files import VERSION_MAX, with_flags
+from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, with_flags
 from fileserver.model.queries import Dump, GetStatus, ListFiles, Log, Read, ReadRange, SignIn, Stat, Watch
+from fileserver.protocol.fields import LineError
+from fileserver.protocol.grammar import GRAMMAR
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import BadRequest, Commit, Help, Introduce, Quit, Request
 from tests.support.protocol.requests import MAX_FILE_BYTES, parse, whys
@@ -674,3 +678,13 @@ def test_no_new_user_has_the_name_that_stands_for_all() -> None:
     added, changed = parser.next_requests(9)
     assert isinstance(added, BadRequest)
     assert isinstance(changed, Proposal)  # An earlier release may have added that user.
+
+
+@pytest.mark.parametrize("word", [word for word, syntax in GRAMMAR.items() if syntax.kind in DECLARATIONS])
+def test_no_command_gets_a_name_that_is_too_long_for_the_log(word: bytes) -> None:
+    syntax = GRAMMAR[word]
+    names = {field.name for field in attrs.fields(syntax.kind) if field.type == "Name"}
+    for attribute, parse_field, *_ in syntax.fields:
+        if attribute in names:
+            with pytest.raises(LineError):
+                parse_field(b"x" * (NAME_BYTES_MAX + 1))
