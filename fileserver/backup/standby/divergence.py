@@ -11,7 +11,7 @@ from typing import Final
 from fileserver.backup.standby.comparing import Pair, WrongSource, looks_alike
 from fileserver.backup.standby.reading import Inventory
 from fileserver.model.copies.copy_records import CopyRecord, ForeignChange, innermost
-from fileserver.model.files import Name
+from fileserver.model.files import File, Name, flags_of
 from fileserver.model.locks.lock_marks import is_lock
 
 COPY_BACK_OR_DISCARD: Final = (
@@ -41,6 +41,12 @@ def describe_change(name: Name, copies: Container[Name]) -> str:
     """Say what another client has done to a file."""
     verb = "changed" if name in copies else "deleted"
     return f"another client has {verb} {name.decode()} in the standby"
+
+
+def _is_postponed(original: File, copy: File) -> bool:
+    has_same_data = original.content == copy.content and flags_of(original.attributes) == flags_of(copy.attributes)
+    expires_later = 0 < copy.deadline_us < original.deadline_us
+    return has_same_data and expires_later and looks_alike(original, copy, needs_date=False)
 
 
 class Differences:
@@ -102,6 +108,14 @@ class Differences:
         # The source has received everything but deletions if the reverse copy ran without --delete.
         original = self._originals.files[change.name]
         return original.version <= reverse.clean_version and not original.deadline_us
+
+    def postponed(self, record: CopyRecord) -> set[Name]:
+        """Return the untouched copies that differ only in expiring before their originals, as after a restore."""
+        if record.overflow_tick:
+            return set()
+        untouched = {*self.names} - {change.name for change in record.changes}
+        shared = untouched & self._originals.files.keys() & self._copies.files.keys()
+        return {name for name in shared if _is_postponed(self._originals.files[name], self._copies.files[name])}
 
     def unreceived(self) -> list[Name]:
         """Return the changes that never reached the source while that was the target's standby.
