@@ -10,7 +10,7 @@ from fileserver.host.process.programs import as_typed
 UPGRADE_WOULD_LOCK_OUT = (
     "an earlier release last ran this server, whose cluster has no users, and this release would refuse its clients on "
     "other machines. Start it with --open to keep serving them. Or go back to the earlier release, and add users "
-    "first: the data is unchanged"
+    "first: the data is unchanged. If you have added users since this server stopped, it needs --open only once"
 )
 
 

@@ -194,6 +194,7 @@ def upgrade(directory: Path, previous: Path) -> None:
                 command_for(directory, 1), env=program_environment(), capture_output=True, check=False
             )
             assert (done.returncode, names_remedies(done.stderr)) == (2, True), done.stderr
+            assert b"--open only once" in done.stderr
         with running(directory, 1, "--open"):
             assert line_from(PUBLIC, WRITE).startswith(b"OK")
             assert http_from(PUBLIC, "/files/a", PROXY_HEADERS[0]) == (200, b"x")
