@@ -154,6 +154,19 @@ def test_reverts_the_known_part_of_a_folder(server: testing.Cluster, page: Page)
     assert [http(server, "GET", f"/files/part/{name}") for name in ("busy", "quiet")] == [b"bad", b"good"]
 
 
+def test_a_revert_that_only_skips_files_does_not_claim_success(server: testing.Cluster, page: Page) -> None:
+    http(server, "PUT", "/rules?prefix=skipped/&versions=1")
+    for name in ("busy", "quiet"):
+        http(server, "PUT", f"/files/skipped/{name}", b"good")
+    good = json.loads(http(server, "GET", "/versions/skipped/quiet"))["versions"][0]["version"]
+    for _ in range(2):
+        http(server, "PUT", "/files/skipped/busy", b"bad")
+    page.goto(f"{server.url()}/#/past/skipped/?{good}")
+    button(page, "Revert the folder to this").click()
+    button(page.get_by_role("dialog"), "Revert").click()
+    expect(page.locator("#notices")).to_contain_text("Nothing was changed")
+
+
 def test_locks_a_rule_after_asking(server: testing.Cluster, page: Page) -> None:
     http(server, "PUT", "/files/vault/a", b"12345")
     page.goto(f"{server.url()}/#/files/vault/")

@@ -221,7 +221,7 @@ export class PastView {
     if (result === undefined) return;
     const { changed, inverses } = result;
     const action = undoAction(this.#page, inverses, (total) => notifyUndone("The revert is undone", total));
-    const unchanged = result.blocked > 0 ? "Nothing was changed" : "The folder is like that already";
+    const unchanged = result.blocked > 0 || unknown ? "Nothing was changed" : "The folder is like that already";
     if (changed === 0) notify(withExpiryNotes(unchanged, result));
     else notify(withExpiryNotes(`Reverted ${plural(changed, "file")}`, result), { action });
     location.hash = folderAddress(folder);
