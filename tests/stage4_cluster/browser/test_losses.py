@@ -113,6 +113,21 @@ def test_each_way_to_replace_a_file_says_whether_it_is_kept(page, client, bucket
     expect_verdict(page)
 
 
+def test_a_first_rule_asks_before_it_removes_versions_that_an_ended_rule_has_left(page, client):
+    client.keep("ended/")
+    for number in range(5):
+        client.write("ended/inner/a", str(number))
+    assert page.request.delete("/rules?prefix=ended/").ok
+    page.goto("/#/files/ended/inner/")
+    button(page, "History").click()
+    button(page, "Set versioning").click()
+    page.get_by_label("Versions of each file").fill("1")
+    button(page, "Save").click()
+    expect(page.get_by_role("dialog", name="Remove versions for good?")).to_contain_text("removes 3 kept versions")
+    button(page, "Save and remove").click()
+    expect(page.locator("#notices")).to_contain_text("Versioning keeps versions")
+
+
 def test_an_expiry_is_not_given_to_a_version_that_came_during_its_question(page, client):
     client.write("raced/a", "scratch")
     page.goto("/#/file/raced/a")
