@@ -546,6 +546,7 @@ class Client:
             UnknownPastError: neither a retention rule nor the history has an earlier state.
             LockHeldError: a mount has locked a file that would change, or its database.
             LockLostError: ``lock`` was lost. Earlier batches stay done.
+            OutcomeUnknownError: the undo has stopped partway. The message says how to finish it.
         """
         core = self._core
         return run(

@@ -16,19 +16,22 @@ from fileserver.client.errors import (
     BadRequestError,
     ChangedAgainError,
     ClientError,
+    DataLossError,
     DeniedError,
     GoneError,
     LockHeldError,
     LockLostError,
     NoSuchFileError,
     OutcomeUnknownError,
+    ProtocolError,
     VersionError,
 )
-from fileserver.client.file_revert import Streamer, commands_max_of, refuse_loss, revert_as_permanent
+from fileserver.client.file_revert import Streamer, commands_max_of, describe_files, describe_loss, revert_as_permanent
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import expect
-from fileserver.client.undo.earlier import EarlierVersions, needing_space, new_spool, read_of
+from fileserver.client.undo.archive import OVERHEAD_BYTES, Archive, entries_for
+from fileserver.client.undo.earlier import EarlierVersions, explaining_full_disk, needing_space, new_spool, read_of
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.model.answers import Excerpt
 from fileserver.model.attributes.metadata_table import COPY, attributes_after
@@ -48,6 +51,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.locks.lock_marks import is_lock
+from fileserver.model.names import path_of
 from fileserver.model.queries import MayWrite
 from fileserver.model.sqlite_files import database_of
 
@@ -67,6 +71,12 @@ class Undo:
     _skips_changed: bool = False
     _on_progress: Callable[[int], None] = lambda _: None
     _allows_loss: bool = False
+    _program: str | None = None
+    """The command line that reaches the cluster, for the advice on an archive. With None, no archive is written."""
+    _warn: Callable[[str], None] = lambda _: None
+    advice: str = attrs.field(default="", init=False)
+    """How to bring back the remaining files, if an archive has been left behind."""
+    _archive: Archive | None = attrs.field(default=None, init=False)
     count: int = attrs.field(default=0, init=False)
     """How many files have been changed."""
     transactions: list[int] = attrs.field(factory=list, init=False)
@@ -77,6 +87,19 @@ class Undo:
         pushed_out = self.plan.pushed_out
         return pushed_out if pushed_out and len(self._batches()) > 1 else []
 
+    def loss(self) -> DataLossError | None:
+        """Return the refusal that the user has to override, if content would or could be lost for good."""
+        lost = self.plan.lost
+        endangered = self.endangered() if self._program is None else []
+        clauses = [describe_loss(lost)] if lost else []
+        if endangered:
+            clauses.append(
+                f"an interruption could lose the earlier content of {describe_files(endangered)}, which this undo "
+                "pushes out of the history, so run it on the command line, where quintet-fs undo saves a copy first"
+            )
+        paths = [path_of(name).decode(errors="replace") for name in sorted({*lost, *endangered})]
+        return DataLossError("; ".join(clauses), paths) if clauses else None
+
     def _batches(self) -> list[list[Reversal]]:
         return [*batches_of(self.plan.ready.values(), commands_max_of(self._session))]
 
@@ -86,28 +109,63 @@ class Undo:
         Raises:
             ChangedAgainError: files are in the way, unless they are to be skipped. If that only shows after the first
                 batch, the other files are done first.
-            DataLossError: content would be removed for good, unless that is allowed.
+            DataLossError: there is a `loss`, unless that is allowed.
             BadRequestError: the temporary directory has no space for the earlier content.
             OutcomeUnknownError: another error has come after the first batch.
         """
         self._refuse_if_in_the_way()
-        if not self._allows_loss:
-            refuse_loss(self.plan.lost)
-        pending = deque(self._batches())
-        with new_spool() as spool:
-            versions = EarlierVersions(self._session, spool)
-            if len(pending) > 1:
-                await self._prepare([*pending], versions)
-            await self._apply(pending, versions)
+        if not self._allows_loss and (refusal := self.loss()):
+            raise refusal
+        batches = self._batches()
+        entries = entries_for([name for name, each in self.plan.ready.items() if each.needs_upload])
+        if self._program is not None and self.endangered():
+            await self._run_with_archive(batches, entries, self._program)
+        else:
+            with new_spool() as spool:
+                versions = EarlierVersions(self._session, spool, entries)
+                if len(batches) > 1:
+                    await self._prepare(batches, versions)
+                await self._apply(deque(batches), versions)
         self._refuse_if_in_the_way()
         return self.count
 
+    async def _run_with_archive(self, batches: list[list[Reversal]], entries: dict[Name, str], program: str) -> None:
+        """Save all earlier content in an archive, which stays if the undo stops after it may have changed a file."""
+        reversals = [each for batch in batches for each in batch]
+        size_bytes = _spooled_bytes(reversals)
+        with needing_space(size_bytes):
+            archive = self._archive = Archive()
+        try:
+            advice = archive.advice(program)
+            self._warn(f"saving the earlier content in an archive, which stays only after an interruption; {advice}")
+            versions = EarlierVersions(self._session, archive.spool, entries)
+            await self._check_batches(batches)
+            await _save(batches, versions)  # The first batch is included, since its outcome may stay unknown.
+            with explaining_full_disk(size_bytes):
+                archive.finish(reversals, entries)
+            self.advice = advice
+            await self._apply(deque(batches), versions)
+            self.advice = ""
+        except ClientError as error:
+            if not self.count and not isinstance(error, OutcomeUnknownError | ProtocolError):
+                self.advice = ""
+            if not self.advice:
+                raise
+            kind = LockLostError if isinstance(error, LockLostError) else OutcomeUnknownError
+            raise kind(f"{error}; {self.advice}") from error
+        finally:
+            archive.close(keep=bool(self.advice))
+
     async def _prepare(self, batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
-        """Find the locks and missing permissions that would stop the later batches, and save their content."""
+        """Check the batches, and save the content of all but the first."""
+        await self._check_batches(batches)
+        await _save(batches[1:], versions)
+
+    async def _check_batches(self, batches: Sequence[Sequence[Reversal]]) -> None:
+        """Find the locks and missing permissions that would stop the later batches."""
         names = sorted(each.name for batch in batches for each in batch)
         await refuse_locked(self._session, names)
         await self._check_permission(names)
-        await _save(batches[1:], versions)
 
     async def _apply(self, pending: deque[list[Reversal]], versions: EarlierVersions) -> None:
         while pending:
@@ -164,6 +222,8 @@ class Undo:
         self.transactions.append(version)
         self.plan.unkept.difference_update(each.name for each in batch)
         self.count += len(batch)
+        if self._archive is not None:
+            self._archive.note_done([each.name for each in batch])
         self._on_progress(self.count)
         return []
 
@@ -222,12 +282,16 @@ async def _save(batches: Sequence[Sequence[Reversal]], versions: EarlierVersions
         return reversal.needs_upload and versions.saved_file(reversal.name) is None
 
     uploads = [[*filter(is_unsaved, batch)] for batch in batches]
-    with needing_space(sum(each.uploaded_bytes for uploaded in uploads for each in uploaded)):
+    with needing_space(sum(map(_spooled_bytes, uploads))):
         for uploaded in uploads:
             if _is_streamed(uploaded):
                 await versions.save_large(uploaded[0])
             else:
                 await versions.save(uploaded)
+
+
+def _spooled_bytes(reversals: Sequence[Reversal]) -> int:
+    return sum(each.uploaded_bytes + OVERHEAD_BYTES for each in reversals if each.needs_upload)
 
 
 def _is_streamed(uploaded: Sequence[Reversal]) -> bool:

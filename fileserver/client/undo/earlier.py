@@ -1,8 +1,8 @@
 """Reads the earlier versions that only the history has.
 
 An undo's own changes push older ones out of the history, together with the content that its later batches need. So an
-undo with several batches saves that content before its first change. An interruption would lose what has been pushed
-out; see `Undo.endangered`.
+undo with several batches saves that content before its first change. The spool has the format of a tar archive, and
+gets a name if an interruption could lose what has been pushed out; see `Undo.endangered`.
 
 The history's limit doesn't bound that content, because the past of a renamed or appended file shares its bytes with a
 current file. If it can't all be saved, the undo is refused, since it might destroy versions that it still needs.
@@ -13,7 +13,7 @@ from __future__ import annotations
 import errno
 import math
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from io import SEEK_END
 from tempfile import SpooledTemporaryFile, gettempdir
@@ -22,6 +22,7 @@ from typing import IO, Final, NamedTuple
 from fileserver.client.errors import BadRequestError, ClientError
 from fileserver.client.file_revert import Streamer
 from fileserver.client.session import Reply, Session, expect
+from fileserver.client.undo.archive import header_for, padding_for
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import PIECE_BYTES, bytes_of, content_of
 from fileserver.model.files import VERSION_MAX, File, Name
@@ -47,12 +48,20 @@ def new_spool() -> Iterator[IO[bytes]]:
 @contextmanager
 def needing_space(size_bytes: int) -> Iterator[None]:
     """Raise BadRequestError if the temporary directory can't spare the bytes, or if the block fails to save them."""
-    needed_bytes = size_bytes * _FREE_BYTES_PER_SAVED_BYTE
-    try:
-        if size_bytes > _IN_MEMORY_BYTES and shutil.disk_usage(gettempdir()).free < needed_bytes:
+    with explaining_full_disk(size_bytes):
+        free_bytes = shutil.disk_usage(gettempdir()).free if size_bytes > _IN_MEMORY_BYTES else math.inf
+        if free_bytes < size_bytes * _FREE_BYTES_PER_SAVED_BYTE:
             raise OSError(errno.ENOSPC, "too little space is free")
         yield
+
+
+@contextmanager
+def explaining_full_disk(size_bytes: int) -> Iterator[None]:
+    """Raise BadRequestError if the block fails to write to the temporary directory."""
+    try:
+        yield
     except OSError as error:
+        needed_bytes = size_bytes * _FREE_BYTES_PER_SAVED_BYTE
         raise BadRequestError(
             f"this undo can't save the earlier content in a temporary file ({error.strerror}): "
             f"run it on the command line, with a TMPDIR that has {math.ceil(needed_bytes / 2**20):,} MiB free"
@@ -73,28 +82,36 @@ class _Saved(NamedTuple):
 class EarlierVersions:
     """The versions that an undo uploads. Those that haven't been saved come from the server."""
 
-    def __init__(self, session: Streamer, spool: IO[bytes]) -> None:
+    def __init__(self, session: Streamer, spool: IO[bytes], entries: Mapping[Name, str]) -> None:
         self._session: Final = session
         self._spool: Final = spool
+        self._entries: Final = entries
         self._saved: Final[dict[Name, _Saved]] = {}
 
     async def save(self, reversals: Sequence[Reversal]) -> None:
         """Save versions that fit into memory together. Raises OSError if the spool can't take them."""
         for reversal, file in zip(reversals, await self.read_all(reversals), strict=True):
-            offset = self._spool.seek(0, SEEK_END)
+            offset = self._begin(reversal.name, file)
             self._spool.write(bytes_of(file.content))
             self._add(reversal.name, file, offset)
 
     async def save_large(self, reversal: Reversal) -> None:
         """Save one version in constant memory. Raises OSError if the spool can't take it."""
-        offset = self._spool.seek(0, SEEK_END)
         with await self._session.download(read_of(reversal)) as download:
             file = expect(Excerpt, download.item).file
+            offset = self._begin(reversal.name, file)
             while piece := await download.read():
                 self._spool.write(piece)
         self._add(reversal.name, file, offset)
 
+    def _begin(self, name: Name, file: File) -> int:
+        """Write a version's header, and return the offset of its content."""
+        self._spool.seek(0, SEEK_END)
+        self._spool.write(header_for(self._entries[name], file))
+        return self._spool.tell()
+
     def _add(self, name: Name, file: File, offset: int) -> None:
+        self._spool.write(padding_for(file.size))
         self._spool.flush()
         self._saved[name] = _Saved(file._replace(content=b""), offset)
 

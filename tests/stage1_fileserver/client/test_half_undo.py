@@ -274,22 +274,6 @@ def test_the_advised_rule_lets_a_refused_undo_lose_nothing(files, top, undo):
         assert files.read(f"{top}old/{number}", version=since + number).content == content
 
 
-def test_only_a_person_is_asked_about_an_undo_that_an_interruption_could_ruin(files, top, undo, monkeypatch):
-    count = applying.BATCH_FILES + 100
-    with files.transaction() as changes:
-        for number in range(count):
-            changes.write(f"{top}{number}", bytes(1700))
-    files.delete_all(top)
-    with monkeypatch.context() as terminal:
-        terminal.setattr("fileserver.cli.fs_commands.confirmation.can_ask", lambda: True)
-        terminal.setattr("fileserver.cli.fs_commands.confirmation.agrees", lambda _: False)
-        declined = undo("--since", changes.version + 1)
-    assert (declined.returncode, b"an interruption could lose" in declined.stderr) == (2, True)
-    assert not files.list(top)
-    assert undo("--since", changes.version + 1).returncode == 0
-    assert len(files.list(top)) == count
-
-
 def test_reverting_one_file_beyond_the_history_takes_consent(server, files, top):
     name = f"{top}video"
     old = files.write(name, "draft")

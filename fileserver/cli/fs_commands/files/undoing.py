@@ -9,9 +9,11 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from fileserver.cli.common import fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
@@ -30,7 +32,7 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_permanent,
     shown_name,
 )
-from fileserver.cli.fs_commands.files.targets import plain_path
+from fileserver.cli.fs_commands.files.targets import command_line, plain_path
 from fileserver.cli.fs_commands.instants import WHEN, report_skipped
 from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import shown
@@ -106,7 +108,7 @@ def undo(
     deleted only if a retention rule keeps them.
 
     This asks before it removes content for good; a script needs --yes for that. On a terminal, it also asks before it
-    deletes files or takes back several users' changes, and if an interruption could lose earlier versions.
+    deletes files, or takes back several users' changes.
     """
     try:
         exclusions = Exclusions(patterns)
@@ -122,17 +124,17 @@ def undo(
         report_skipped(plan.unknown)
         report_expired(plan.expired)
         report_blocked(plan.blocked, "undo")
-        job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan), allows_loss=True)
+        progress = partial(_show_progress, plan=plan)
+        program = _program(cluster)
+        job = Undo(client.session, plan, skips_changed, progress, allows_loss=True, program=program, warn=warn)
         is_refused = bool(plan.conflicts) and not skips_changed
-        if not is_refused:
-            _report_endangered(job)
         if dry_run:
             confirm_removal(plan.lost, "", yes=yes, is_dry_run=True)
             _show_plan(plan, as_json=as_json)
             run(refuse_locked(client.session, [*plan.ready]))
         else:
             if not is_refused:
-                _confirm(job, yes=yes)
+                _confirm(plan, yes=yes)
                 with interruptible():
                     _run(client, job, name)
             _show_result(job, is_done=not is_refused, as_json=as_json)
@@ -172,28 +174,26 @@ def _report_buckets(plan: UndoPlan) -> None:
         warn(f"{shown(describe_files(plan.deleted_buckets), sys.stderr)}: {LOST_SETTINGS}")
 
 
-def _report_endangered(job: Undo) -> None:
-    if names := job.endangered():
-        warn(
-            "let this undo run to its end, and raise a tight quota first: its own changes push the earlier content of "
-            f"{shown(describe_files(names), sys.stderr)} out of the history, so an interruption could lose that"
-        )
+def _program(cluster: ClusterAccess) -> str:
+    """Return the start of a command line that reaches the same cluster as the same user."""
+    root = click.get_current_context().find_root()
+    options = {key: root.params[key] for key in ("ca", "cert", "key", "user", "token_file")}
+    if root.get_parameter_source("servers") is ParameterSource.COMMANDLINE:
+        options["servers"] = ",".join(map(str, cluster.servers))
+    words = [f"--{key.replace('_', '-')}={value}" for key, value in options.items() if value and value != "-"]
+    return command_line(*words).rstrip()
 
 
-def _confirm(job: Undo, *, yes: bool) -> None:
-    """Ask before a loss. Also ask a person before an undo that may well be mistaken, or must not be interrupted.
-
-    A script goes ahead with those. If it were refused, other changes would soon push the same versions out.
-    """
-    plan = job.plan
+def _confirm(plan: UndoPlan, *, yes: bool) -> None:
+    """Ask before a loss. Also ask a person before an undo whose period or user may well be mistaken."""
     doubts = _doubts(plan) if can_ask() and not yes else []
     for doubt in doubts:
         warn(doubt)
     question = f"Undo the changes to {_files(len(plan.ready))}?"
     if plan.lost:
         confirm_removal(plan.lost, question, yes=yes, is_dry_run=False)
-    elif doubts or job.endangered():
-        confirm(question, yes=yes)
+    elif doubts:
+        confirm(question)
 
 
 def _doubts(plan: UndoPlan) -> list[str]:
@@ -216,6 +216,8 @@ def _run(client: Client, job: Undo, name: Name) -> None:
             run(job.run())
     except KeyboardInterrupt:
         warn("interrupted: one more batch may have been applied, which log would show")
+        if job.advice:
+            warn(job.advice)
         raise
     finally:
         if job.count:

@@ -6,7 +6,9 @@ import { WouldLose } from "./requests.js";
 
 /** Return whether the user accepts a loss. `verb` names the action. */
 export async function confirmLoss(loss, verb) {
-  const hint = "Versioning is off, and it doesn't fit into the history. Download it first, or turn versioning on.";
+  const hint = loss.isSaferOnCommandLine
+    ? "Versioning is off, so an interruption could lose the files that aren't back yet. On the command line, quintet-fs undo saves a copy first."
+    : "Versioning is off, and it doesn't fit into the history. Download it first, or turn versioning on.";
   const pressed = await ask({
     title: "This can't be undone",
     content: [element("p", {}, loss.message), element("p", { class: "hint" }, hint)],

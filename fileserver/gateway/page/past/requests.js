@@ -51,10 +51,11 @@ export class Unknown extends Error {
   }
 }
 
-/** An undo or a revert would remove the current content of some files for good. */
+/** An undo or a revert would remove content for good, or could if it were interrupted. */
 export class WouldLose extends Error {
-  constructor(paths) {
-    super(`The current content of ${someOf(paths)} can't be brought back afterwards.`);
+  constructor(paths, detail) {
+    super(`Content of ${someOf(paths)} may be lost for good.`);
+    this.isSaferOnCommandLine = detail.includes("on the command line");
   }
 }
 
@@ -274,7 +275,8 @@ export class Kept {
     try {
       return await this.#change("POST", target, options);
     } catch (error) {
-      throw error instanceof Refused && error.problem.would_lose ? new WouldLose(error.problem.would_lose) : error;
+      if (!(error instanceof Refused && error.problem.would_lose)) throw error;
+      throw new WouldLose(error.problem.would_lose, error.problem.detail);
     }
   }
 

@@ -541,7 +541,7 @@ _UNDONE: Final = _object(
             "replaced": {**_TEXTS, "description": "the files that would return to an earlier version"},
             "deleted": {**_TEXTS, "description": "the created files that would be deleted"},
             "not_kept": {**_TEXTS, "description": "the replaced and deleted files that no retention rule keeps"},
-            "would_lose": {**_TEXTS, "description": "those of them that don't fit into the history; see `allow_loss`"},
+            "would_lose": {**_TEXTS, "description": "the files whose content the history may lose; see `allow_loss`"},
         }
     ),
 )

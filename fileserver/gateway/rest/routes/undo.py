@@ -117,11 +117,12 @@ class _Session(UndoSession):
 async def _undo(mistake: Mistake, options: _Options, own: _Session, session: Streamer) -> dict[str, Any]:
     """Return the body of the response. This runs in a thread, from which ``session`` leads to ``own``."""
     plan = own.plan = await _plan(session, mistake, skips_unknown=options.skips_unknown)
+    # The job gets no `program`, since it must not leave an archive on a server.
     job = Undo(session, plan, options.skips_changed, allows_loss=options.allows_loss)
     if options.is_dry_run:
         if plan.conflicts and not options.skips_changed:
             raise _in_the_way(job, [])
-        return _describe(plan, len(plan.ready)) | {"undo": [], "plan": _describe_effects(plan)}
+        return _describe(plan, len(plan.ready)) | {"undo": [], "plan": _describe_effects(job)}
     try:
         with suppress(ChangedAgainError):  # The plan names these files.
             await job.run()
@@ -160,14 +161,16 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
     return {"undone": count, "skipped": _paths(plan.skipped), **counts, **describe_unknown(plan.unknown)}
 
 
-def _describe_effects(plan: UndoPlan) -> dict[str, list[str]]:
+def _describe_effects(job: Undo) -> dict[str, list[str]]:
+    plan = job.plan
+    refusal = job.loss()
     files = plan.ready.values()
     return {
         "brought_back": _paths([each.name for each in files if not each.current]),
         "replaced": _paths([each.name for each in files if each.current and each.earlier]),
         "deleted": _paths([each.name for each in files if each.current and not each.earlier]),
         "not_kept": _paths([name for name in plan.unkept if name in plan.ready]),
-        "would_lose": _paths(plan.lost),
+        "would_lose": sorted(refusal.paths) if refusal else [],
     }
 
 

@@ -6,13 +6,14 @@ import json
 import tempfile
 from collections.abc import Iterator
 from functools import partial
+from unittest.mock import AsyncMock
 from urllib.parse import quote, urlencode
 from uuid import uuid4
 
 import pytest
 
 from fileserver.client import Client
-from fileserver.client.undo import applying, earlier
+from fileserver.client.undo import applying, earlier, planning
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.gateway.rest import undo_session
@@ -195,6 +196,22 @@ def test_an_undo_that_cannot_save_its_content_is_refused(web: Web, monkeypatch: 
     answer = undo(web, "unsaved/", since)
     assert (answer.status, contents(web, "unsaved/")) == (400, {"a": b"bad", "b": b"bad"})
     assert "TMPDIR" in answer.json["detail"]
+
+
+def test_an_undo_that_an_interruption_could_ruin_takes_consent(
+    web: Web, monkeypatch: pytest.MonkeyPatch, tmp_path
+) -> None:
+    monkeypatch.setattr(applying, "BATCH_FILES", 1)
+    monkeypatch.setattr(planning, "pushed_out_of_history", AsyncMock(return_value=[b"cut/a", b"cut/b"]))
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))  # No archive could be written.
+    for name in "ab":
+        put(web, f"cut/{name}", b"good")
+    since, _ = [put(web, f"cut/{name}", b"bad") for name in "ab"]
+    refused = undo(web, "cut/", since)
+    assert (refused.status, contents(web, "cut/")) == (400, {"a": b"bad", "b": b"bad"})
+    assert "on the command line" in refused.json["detail"]
+    assert undo(web, "cut/", since, dry_run="true").json["plan"]["would_lose"] == refused.json["would_lose"]
+    assert undo(web, "cut/", since, allow_loss="true").json["undone"] == 2
 
 
 def test_a_key_is_refused_if_the_paths_in_the_way_are_too_many_to_remember(web: Web, folder: str) -> None:

@@ -1,0 +1,162 @@
+"""The tar archive that outlives an interrupted undo, with a script that brings its files back.
+
+All entries are regular files with plain relative paths, so none can be extracted outside the target directory.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import tarfile
+import tempfile
+import time
+import unicodedata
+from collections import Counter
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Final
+
+from fileserver.host.durable_file import flush_directory
+from fileserver.model.attributes.metadata import PERMISSIONS, mode_in, parse_mtime
+from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
+from fileserver.model.keeping.undo import Reversal
+from fileserver.model.names import path_of
+
+OVERHEAD_BYTES: Final = 4 * tarfile.BLOCKSIZE
+"""What an entry usually needs besides its content, at most."""
+_COMPONENT_BYTES_MAX: Final = 255
+_OWNER_ONLY: Final = 0o600
+_SCRIPT_NAME: Final = "bring-back.sh"
+_SCRIPT_START: Final = """\
+# Writes the files of an interrupted undo, except those that have changed since it began. It can safely be repeated.
+# The arguments are the command that reaches the cluster, such as: quintet-fs --servers HOST
+[ $# -gt 0 ] || set -- quintet-fs
+here=$(dirname "$0")
+failures=0
+
+bring_back() {
+    name=$1 file=$here/$2 version=$3 expiry=$4
+    shift 4
+    grep -Fxqs -e "$name" "$here/done" && return
+    error=$("$@" cas --empty "$expiry" --file "$file" -- "$name" "$version" 2>&1 </dev/null) && return
+    status=$?
+    if [ $status -gt 3 ]; then
+        printf '%s\\n' "$error" >&2
+        exit $status
+    fi
+    if "$@" read -- "$name" >"$here/current" 2>/dev/null </dev/null && cmp -s "$here/current" "$file"; then
+        return
+    fi
+    printf 'left %s alone; its earlier content is in %s\\n    %s\\n' "$name" "$file" "$error" >&2
+    failures=$((failures + 1))
+}
+
+"""
+_SCRIPT_END: Final = """
+if [ $failures -gt 0 ]; then
+    echo "files that aren't back: $failures" >&2
+    exit 5
+fi
+printf 'the files are back, so you can delete %s\\n' "$here" >&2
+"""
+
+
+def entries_for(names: Collection[Name]) -> dict[Name, str]:
+    """Return each file's entry: its path below ``files/``, or a number if a local file can't have that path."""
+    paths = {name: path_of(name).decode("utf-8", "surrogateescape") for name in names}
+    uses = Counter(map(_folded, paths.values()))
+    for path in [*uses]:
+        uses.update(path[:index] for index, character in enumerate(path) if character == "/")
+    return {
+        name: f"files/{path}" if _is_plain(name) and uses[_folded(path)] == 1 else f"other/{number}"
+        for number, (name, path) in enumerate(paths.items())
+    }
+
+
+def _folded(path: str) -> str:
+    """Return a path as the file systems compare it that ignore case and normalization."""
+    return unicodedata.normalize("NFD", path).casefold()
+
+
+def _is_plain(name: Name) -> bool:
+    path = path_of(name)
+    if b"\0" in path or b"\\" in path:
+        return False
+    return all(each not in (b"", b".", b"..") and len(each) <= _COMPONENT_BYTES_MAX for each in path.split(b"/"))
+
+
+def header_for(entry: str, file: File) -> bytes:
+    """Return what precedes a file's content in the archive."""
+    attributes = dict(file.attributes)
+    mode = mode_in(attributes) or 0o644
+    mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, "")) or file.modified_us * 1000
+    return _header(entry, file.size, mode & PERMISSIONS | _OWNER_ONLY, mtime_ns // 10**9)
+
+
+def _header(entry: str, size_bytes: int, mode: int, mtime_seconds: int) -> bytes:
+    info = tarfile.TarInfo(entry)
+    info.size = size_bytes
+    info.mode = mode
+    info.mtime = mtime_seconds
+    return info.tobuf(tarfile.PAX_FORMAT, "utf-8")
+
+
+def padding_for(size_bytes: int) -> bytes:
+    """Return what follows content of this size in the archive."""
+    return bytes(-size_bytes % tarfile.BLOCKSIZE)
+
+
+class Archive:
+    """A named spool, in a temporary directory that only its owner can enter. Creating it raises OSError."""
+
+    def __init__(self) -> None:
+        self._directory: Final = Path(tempfile.mkdtemp(prefix="quintet-undo-"))
+        self._path: Final = self._directory / "earlier.tar"
+        try:
+            self._path.touch(_OWNER_ONLY)
+            self.spool: Final[IO[bytes]] = self._path.open("r+b")
+        except OSError:
+            shutil.rmtree(self._directory, ignore_errors=True)
+            raise
+
+    def advice(self, program: str) -> str:
+        """Say how to bring the files back. ``program`` is the command line that reaches the cluster."""
+        extract = shlex.join(["tar", "-xf", str(self._path), "-C", str(self._directory)])
+        script = shlex.join(["sh", str(self._directory / _SCRIPT_NAME)])
+        condition = "if running the undo again fails because the history no longer has the files"
+        return f"{condition}, bring them back with: {extract} && {script} {program}"
+
+    def finish(self, reversals: Sequence[Reversal], entries: dict[Name, str]) -> None:
+        """Add the script and the end of the archive, and flush it to disk. Raises OSError."""
+        calls = [_call_for(each, entries[each.name]) for each in reversals if each.needs_upload]
+        script = "".join([_SCRIPT_START, *calls, _SCRIPT_END]).encode("utf-8", "surrogateescape")
+        self.spool.seek(0, os.SEEK_END)
+        self.spool.write(_header(_SCRIPT_NAME, len(script), _OWNER_ONLY, int(time.time())))
+        self.spool.write(script + padding_for(len(script)))
+        self.spool.write(bytes(2 * tarfile.BLOCKSIZE))
+        self.spool.flush()
+        os.fsync(self.spool.fileno())
+        with suppress(PermissionError):  # Windows can't open a directory, and TMPDIR needn't be readable.
+            flush_directory(self._directory)
+            flush_directory(self._directory.parent)
+
+    def note_done(self, names: Sequence[Name]) -> None:
+        """Tell the script to skip files that the undo has changed. Without this note, it would compare them."""
+        with suppress(OSError), (self._directory / "done").open("ab") as done:
+            done.writelines(name + b"\n" for name in names)
+
+    def close(self, *, keep: bool) -> None:
+        """Close the archive, and delete it unless it is to be kept."""
+        with suppress(OSError):  # On a full disk, closing tries again to write the buffer.
+            self.spool.close()
+        if not keep:
+            shutil.rmtree(self._directory, ignore_errors=True)
+
+
+def _call_for(reversal: Reversal, entry: str) -> str:
+    """Return the script's line for a file. Like the undo, it only replaces the version that the plan has judged."""
+    name = reversal.name.decode("utf-8", "surrogateescape")
+    expiry = f"--expires={reversal.ttl_seconds}" if reversal.ttl_seconds else "--keep-expiry"
+    return f'bring_back {shlex.join([name, entry, str(reversal.current), expiry])} "$@"\n'

@@ -1,0 +1,150 @@
+"""An undo of more than the history holds leaves an archive if it is interrupted, and its advice recovers the files."""
+
+import re
+import stat
+import subprocess
+import tarfile
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from fileserver.client import BadRequestError, Client, GoneError, LockLostError, OutcomeUnknownError
+from fileserver.client.undo import applying
+from fileserver.client.undo.applying import Undo
+from fileserver.client.undo.archive import entries_for
+from fileserver.model.names import name_of
+from tests.support.programs import invoke
+from tests.support.without_raft import server_without_raft
+
+pytestmark = pytest.mark.full
+
+FILES = {f"top/{number}": bytes([number]) * 4000 for number in range(6)}
+ROOT = Path(applying.__file__).parents[3]
+
+
+@pytest.fixture
+def temporary(monkeypatch, tmp_path):
+    directory = tmp_path / "temporary files"
+    directory.mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(directory))
+    return directory
+
+
+@pytest.fixture
+def server():
+    with server_without_raft(history_bytes=16_000) as running:
+        yield running
+
+
+@pytest.fixture
+def client(server, temporary, monkeypatch):
+    monkeypatch.setattr(applying, "BATCH_FILES", 2)
+    with Client(server.servers) as client:
+        yield client
+
+
+def delete_by_mistake(client, files=FILES):
+    since = max(client.write(name_of(path.encode()), content) for path, content in files.items()) + 1
+    client.delete_all("top/")
+    return since
+
+
+def contents(client):
+    return {each.path: each.content for each in client.read_all("top/")}
+
+
+def set_quota(server, size_bytes):
+    assert invoke("fs", "--servers", server.servers[0], "quota", "top/", "--bytes", size_bytes).returncode == 0
+
+
+def fail_after(monkeypatch, batches, error):
+    """Raise an error in place of the reply to a batch, which has been applied."""
+    commit = Undo._commit  # noqa: SLF001
+
+    async def failing(job, batch, versions):
+        version = await commit(job, batch, versions)
+        if len(job.transactions) + 1 == batches:
+            raise error
+        return version
+
+    monkeypatch.setattr(Undo, "_commit", failing)
+
+
+def follow(message):
+    """Paste the last advice into a shell. A checkout has bin/fs in place of quintet-fs."""
+    command = re.findall(r"bring them back with: (.*)", message)[-1].replace(" quintet-fs ", " bin/fs ")
+    return subprocess.run(["sh", "-c", command], cwd=ROOT, capture_output=True, check=False)
+
+
+def test_a_complete_undo_names_its_archive_and_deletes_it(server, client, temporary):
+    done = invoke("fs", "--servers", server.servers[0], "undo", "top/", "--since", delete_by_mistake(client))
+    assert (done.returncode, contents(client)) == (0, FILES)
+    assert bytes(temporary) in done.stderr
+    assert not [*temporary.iterdir()]
+
+
+def test_an_undo_that_has_changed_nothing_deletes_its_archive(server, client, temporary):
+    since = delete_by_mistake(client)
+    set_quota(server, 1)
+    with pytest.raises(BadRequestError, match="quota"):
+        client.undo("top/", since)
+    assert not [*temporary.iterdir()]
+
+
+@pytest.mark.parametrize(
+    ("batches", "error"), [(1, OutcomeUnknownError()), (1, KeyboardInterrupt()), (2, LockLostError())], ids=repr
+)
+def test_the_archive_stays_if_a_batch_may_have_been_applied(client, temporary, monkeypatch, caplog, batches, error):
+    since = delete_by_mistake(client)
+    fail_after(monkeypatch, batches, error)
+    with pytest.raises(type(error)) as raised:
+        client.undo("top/", since)
+    (path,) = temporary.glob("*/earlier.tar")
+    assert str(path) in caplog.text
+    assert isinstance(error, KeyboardInterrupt) or str(path) in str(raised.value)
+    assert [stat.S_IMODE(each.stat().st_mode) for each in (path.parent, path)] == [0o700, 0o600]
+    with tarfile.open(path) as archive:
+        assert {name: archive.extractfile(f"files/{name}").read() for name in FILES} == FILES
+
+
+@pytest.mark.parametrize("batch_bytes", [applying.BATCH_BYTES, 100], ids=["in-memory", "streamed"])
+def test_the_advice_recovers_all_files_except_those_changed_meanwhile(server, client, monkeypatch, batch_bytes):
+    monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
+    client.write("top/replaced", "good")
+    client.write("top/session", "token", expires_in_seconds=1000)
+    since = delete_by_mistake(client)
+    client.write("top/replaced", "bad")
+    set_quota(server, 17_000)
+    stopped = invoke("fs", "--servers", server.servers[0], "undo", "top/", "--since", since, "--yes")
+    assert stopped.returncode == 5
+    with pytest.raises(GoneError):
+        client.undo("top/", since)
+    set_quota(server, 1_000_000)
+    client.write("top/5", "somebody's work")
+    client.delete("top/0")  # The undo has brought this one back.
+    recovery = follow(stopped.stderr.decode())
+    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/5"])
+    expected = FILES | {"top/5": b"somebody's work", "top/replaced": b"good", "top/session": b"token"}
+    del expected["top/0"]
+    assert contents(client) == expected
+    assert client.stat("top/session").expires_in_seconds
+
+
+def test_the_advice_of_a_python_client_recovers_unusual_names(client, temporary, monkeypatch):
+    names = ["../../../out", "a b\n'$(c)'", "a%20c", "é" * 200, "nul\0", "empty/", "x", "x/y"]
+    files = FILES | {f"top/z/{name}": b"" if name.endswith("/") else name.encode() for name in names}
+    since = delete_by_mistake(client, files)
+    fail_after(monkeypatch, 2, OutcomeUnknownError())
+    with pytest.raises(OutcomeUnknownError) as raised:
+        client.undo("top/", since)
+    recovery = follow(str(raised.value))
+    assert recovery.returncode == 0, recovery.stderr
+    assert contents(client) == files
+    assert len([*temporary.iterdir()]) == 1
+
+
+def test_only_plain_and_distinct_paths_name_their_entries():
+    unusual = [b"/a", b"b/../c", b"d//e", b"./f", b"g/", b"h\\i", b"Case", b"case", b"folder"]
+    entries = entries_for([b"folder/a%20b", *unusual])
+    assert [*entries.values()] == ["files/folder/a b", *(f"other/{number + 1}" for number in range(len(unusual)))]
