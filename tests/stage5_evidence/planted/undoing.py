@@ -61,6 +61,16 @@ class HalfAnUndoDeletesCopies(BuggyServer):
         return patch.object(UndoPlan, "keep_only_copies")
 
 
+class UndoDropsTtl(BuggyServer):
+    """A deleted file that only the history has comes back permanent."""
+
+    conditions = f"{_UNDOERS} expires=0.8"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find no TTL in the history."""
+        return patch.object(verdicts, "_ttl_in_history", return_value=0)
+
+
 class UndoMissesFirstChange(BuggyServer):
     """An undo leaves the first bad change in place, and reports success."""
 

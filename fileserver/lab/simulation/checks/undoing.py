@@ -96,8 +96,11 @@ class UndoChecker:
         self._known_version: Final = model.moment_at(known_index).version
         self._called_at: Final = model.version
 
-    def check(self, ending: Ending | None) -> None:
-        """Check all that the undo has committed so far, and its ending unless that is unknown."""
+    def check(self, ending: Ending | None, *, knows_ttls: bool = False) -> None:
+        """Check all that the undo has committed so far, and its ending unless that is unknown.
+
+        ``knows_ttls`` says that no server has loaded a snapshot, which lacks the deadlines that the history has noted.
+        """
         made = self._made()
         changes = _changes_in(self._model)
         # The period ends at the latest when a server gets the query, and nobody knows exactly when that was.
@@ -105,7 +108,9 @@ class UndoChecker:
         ends = [each[-1] for each in self._model.transactions if self._known_version < each[-1] < planned_before]
         complaints = []
         for now in (self._known_version, *ends):
-            judge = _Judge(self._model, self._selection, changes, made, now, self._known_index, self._client)
+            judge = _Judge(
+                self._model, self._selection, changes, made, now, self._known_index, self._client, knows_ttls
+            )
             complaints.append(next(judge.complaints(ending), None))
             if complaints[-1] is None:
                 return
@@ -134,6 +139,7 @@ class _Judge:
     _now: int
     _known_index: int
     _client: bytes
+    _knows_ttls: bool
 
     def complaints(self, ending: Ending | None) -> Iterator[str]:
         """Yield what is wrong, as the rest of a sentence."""
@@ -208,6 +214,9 @@ class _Judge:
             lost = [each.version for each in min(wanted, key=len)]
             faults[f"overwrites the later changes {lost} of"] = bool(lost)
             faults[f"doesn't restore the state before change {selected[0].version} of"] = not beginnings
+            had_ttl = all(each.is_deletion and each.before.deadline_us for each in beginnings)
+            is_back_permanent = bool(left.version) and not replaced.version and not left.deadline_us
+            faults["drops the TTL of the deleted file"] = self._knows_ttls and had_ttl and is_back_permanent
             faults["destroys the only copy of"] = self._is_only_copy(replaced, selected)
             is_final = bool(replaced.version) and not any(self._rule_keeps(name))
             is_half = is_final and any(map(self._must_be_skipped, self._deleted_and_left()))

@@ -26,6 +26,7 @@ class UndoingProgram(Program):
         """Prepare a program that uses these servers."""
         self._client_name = b"undoer-%d" % number
         super().__init__(environment, servers, f"undoer-{number}", self._client_name)
+        self._servers: Final = servers
         environment.consistency.updaters.add(self._client_name)
         self._unsettled: Final[list[UndoChecker]] = []
         """The undos whose outcome is unknown. Their last transaction may still arrive."""
@@ -49,7 +50,8 @@ class UndoingProgram(Program):
             self._unsettled.append(checker)
             await self._replace_client()
         else:
-            checker.check(ending)
+            is_first_boot_of_only_server = [each.boots for each in self._servers.values()] == [1]
+            checker.check(ending, knows_ttls=is_first_boot_of_only_server)
 
     async def _undo(self, model: FilesModel, selection: Selection) -> Ending | None:
         try:
