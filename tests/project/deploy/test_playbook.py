@@ -131,8 +131,7 @@ def test_the_playbook_reports_exactly_what_it_changes(make_machines, tmp_path):
     assert {"Join", "Users", "Buckets", "Retention rules", "Quotas", "Nightly backup"} <= {*playbook.run(machines)}
     assert voters(first) == [1, 2, 3]
     assert playbook.upload(others[0], "cat") == ["cat"]
-    is_restricted = json.loads(first.run("quintet-fs status --json")).get("members_restricted", False)
-    assert is_restricted != ("aren't restricted yet" in playbook.output)
+    assert json.loads(first.run("quintet-fs status --json"))["members_restricted"]
 
     before = [*map(traces, machines)]
     assert playbook.run(machines) == []
@@ -149,7 +148,7 @@ def test_a_restricted_cluster_on_port_443_grows_and_replaces_a_machine(make_mach
     playbook = Playbook(tmp_path)
     assert playbook.run([first], "--check", status=2) == []
     assert "doesn't support --check" in playbook.output
-    assert "Members" in playbook.run([first])
+    assert "Restrict the members" not in playbook.run([first])  # `init` has done that.
     assert json.loads(first.run("quintet-fs status --json"))["members_restricted"]
     for machine in (second, third, spare):
         copy_files(first, machine)
