@@ -41,7 +41,7 @@ HTTP_REQUESTS = (
     "POST /files/DIR/a?append; POST /files/DIR/b?incr=1",
     "PATCH /files/DIR/a?expires_in=1",
     "COPY /files/DIR/a /files/DIR/b; MOVE /files/DIR/a /files/outside",
-    "MOVE /files/DIR/ /files/moved/; DELETE /files?prefix=moved/",
+    "MOVE /files/DIR/?allow_loss=true /files/moved/; DELETE /files?prefix=moved/",
     "DELETE /files?prefix=DIR/",
     "GET /set?key=DIR/a&val=9; GET /delete?key=DIR/b",
     "POST /revert/DIR/a?version=OLD",
