@@ -84,6 +84,9 @@ FIRST_SEED_WITH_FULL_DISKS: Final = 100
 UNDOERS: Final = 0.2
 FIRST_SEED_WITH_UNDOERS: Final = 100
 """In this share of the runs without thousands of files, from this seed on, a program undoes the changes of others."""
+WEBHOOKS: Final = 0.2
+FIRST_SEED_WITH_WEBHOOKS: Final = 100
+"""In this share of the runs without thousands of files, from this seed on, programs change webhook records."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers stay at the previous cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -373,7 +376,7 @@ def draw(seed: int) -> Scenario:
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
         load = attrs.evolve(load, services=3)
     load = _with_marks(_with_protection(_with_keys(load, seed), seed), seed)
-    load = _with_undoers(load, seed)
+    load = _with_webhooks(_with_undoers(load, seed), seed)
     options, load = _with_sites(options, load, seed)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
@@ -433,6 +436,12 @@ def _with_undoers(load: Load, seed: int) -> Load:
     if seed < FIRST_SEED_WITH_UNDOERS or load.initial_files or Random(f"undoers {seed}").random() >= UNDOERS:
         return load
     return attrs.evolve(load, undoers=1)
+
+
+def _with_webhooks(load: Load, seed: int) -> Load:
+    if seed < FIRST_SEED_WITH_WEBHOOKS or load.initial_files or Random(f"webhooks {seed}").random() >= WEBHOOKS:
+        return load
+    return attrs.evolve(load, webhooks=2)
 
 
 def _with_sites(options: RunOptions, load: Load, seed: int) -> tuple[RunOptions, Load]:
