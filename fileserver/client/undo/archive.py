@@ -145,7 +145,7 @@ class Archive:
     def note_done(self, names: Sequence[Name]) -> None:
         """Tell the script to skip files that the undo has changed. Without this note, it would compare them."""
         with suppress(OSError), (self._directory / "done").open("ab") as done:
-            done.writelines(name + b"\n" for name in names)
+            done.writelines(_argument_for(name) + b"\n" for name in names)
 
     def close(self, *, keep: bool) -> None:
         """Close the archive, and delete it unless it is to be kept."""
@@ -155,8 +155,13 @@ class Archive:
             shutil.rmtree(self._directory, ignore_errors=True)
 
 
+def _argument_for(name: Name) -> bytes:
+    """Return how the script spells a name. ``a%20b`` would be ambiguous if another file had that text as its path."""
+    return name.replace(b"%20", b" ")
+
+
 def _call_for(reversal: Reversal, entry: str) -> str:
     """Return the script's line for a file. Like the undo, it only replaces the version that the plan has judged."""
-    name = reversal.name.decode("utf-8", "surrogateescape")
+    name = _argument_for(reversal.name).decode("utf-8", "surrogateescape")
     expiry = f"--expires={reversal.ttl_seconds}" if reversal.ttl_seconds else "--keep-expiry"
     return f'bring_back {shlex.join([name, entry, str(reversal.current), expiry])} "$@"\n'

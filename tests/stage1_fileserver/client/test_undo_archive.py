@@ -132,7 +132,7 @@ def test_the_advice_recovers_all_files_except_those_changed_meanwhile(server, cl
 
 
 def test_the_advice_of_a_python_client_recovers_unusual_names(client, temporary, monkeypatch):
-    names = ["../../../out", "a b\n'$(c)'", "a%20c", "é" * 200, "nul\0", "empty/", "x", "x/y"]
+    names = ["../../../out", "-", '"`d`\\x41', "a b\n'$(c)'", "a%20c", "é" * 200, "nul\0", "empty/", "x", "x/y"]
     files = FILES | {f"top/z/{name}": b"" if name.endswith("/") else name.encode() for name in names}
     since = delete_by_mistake(client, files)
     fail_after(monkeypatch, 2, OutcomeUnknownError())
@@ -148,3 +148,19 @@ def test_only_plain_and_distinct_paths_name_their_entries():
     unusual = [b"/a", b"b/../c", b"d//e", b"./f", b"g/", b"h\\i", b"Case", b"case", b"folder"]
     entries = entries_for([b"folder/a%20b", *unusual])
     assert [*entries.values()] == ["files/folder/a b", *(f"other/{number + 1}" for number in range(len(unusual)))]
+
+
+def interrupt(client, monkeypatch, since):
+    """Stop an undo after two batches, and return its message."""
+    fail_after(monkeypatch, 2, OutcomeUnknownError())
+    with pytest.raises(OutcomeUnknownError) as raised:
+        client.undo("top/", since)
+    return str(raised.value)
+
+
+def test_a_space_is_not_confused_with_its_escape(client, monkeypatch):
+    since = delete_by_mistake(client, FILES | {"top/z/a b": b"same"})
+    advice = interrupt(client, monkeypatch, since)
+    client.write(b"top/z/a%2520b", "same")
+    assert follow(advice).returncode == 0
+    assert client.read(b"top/z/a%20b").content == b"same"
