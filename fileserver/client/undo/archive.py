@@ -82,7 +82,8 @@ def _folded(path: str) -> str:
 
 def _is_plain(name: Name) -> bool:
     path = path_of(name)
-    if b"\0" in path or b"\\" in path:
+    is_printable = path.decode("utf-8", "surrogateescape").isprintable()  # The script shows it on a terminal.
+    if not is_printable or b"\\" in path:
         return False
     return all(each not in (b"", b".", b"..") and len(each) <= _COMPONENT_BYTES_MAX for each in path.split(b"/"))
 

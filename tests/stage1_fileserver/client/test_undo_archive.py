@@ -164,3 +164,11 @@ def test_a_space_is_not_confused_with_its_escape(client, monkeypatch):
     client.write(b"top/z/a%2520b", "same")
     assert follow(advice).returncode == 0
     assert client.read(b"top/z/a%20b").content == b"same"
+
+
+def test_a_name_cannot_send_control_characters_to_the_terminal(client, monkeypatch):
+    path = "top/z/\x1b[2J\nrun this"
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client, FILES | {path: b"earlier"}))
+    client.write(name_of(path.encode()), "later")
+    recovery = follow(advice)
+    assert (recovery.returncode, b"\x1b" in recovery.stderr) == (5, False)
