@@ -40,9 +40,12 @@ bring_back() {
     name=$1 file=$here/$2 version=$3 expiry=$4
     shift 4
     grep -Fxqs -e "$name" "$here/done" && return
-    error=$("$@" cas --empty "$expiry" --file "$file" -- "$name" "$version" 2>&1 </dev/null) && return
+    error=$("$@" cas --empty "$expiry" --file "$file" -- "$name" "$version" 2>&1 </dev/null)
     status=$?
-    if [ $status -gt 3 ]; then
+    if [ $status -eq 0 ]; then
+        printf '%s\\n' "$name" >>"$here/done"
+        return
+    elif [ $status -gt 3 ]; then
         printf '%s\\n' "$error" >&2
         exit $status
     fi

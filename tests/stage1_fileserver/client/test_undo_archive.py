@@ -172,3 +172,11 @@ def test_a_name_cannot_send_control_characters_to_the_terminal(client, monkeypat
     client.write(name_of(path.encode()), "later")
     recovery = follow(advice)
     assert (recovery.returncode, b"\x1b" in recovery.stderr) == (5, False)
+
+
+def test_repeating_the_advice_does_not_take_back_a_later_deletion(client, monkeypatch):
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client))
+    assert follow(advice).returncode == 0
+    client.delete("top/5")
+    assert follow(advice).returncode == 0
+    assert not client.exists("top/5")
