@@ -142,7 +142,7 @@ class Undo:
             await self._check_batches(batches)
             await _save(batches, versions)  # The first batch is included, since its outcome may stay unknown.
             with explaining_full_disk(size_bytes):
-                archive.finish(reversals, entries)
+                archive.finish(reversals, entries, versions.saved_file)
             self.advice = advice
             await self._apply(deque(batches), versions)
             self.advice = ""

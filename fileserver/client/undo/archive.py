@@ -8,21 +8,24 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
+import stat
 import tarfile
 import tempfile
 import time
 import unicodedata
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, TypeAlias
 
 from fileserver.host.durable_file import flush_directory
 from fileserver.model.attributes.metadata import PERMISSIONS, mode_in, parse_mtime
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.names import path_of
+
+_SavedFile: TypeAlias = Callable[[Name], File | None]
 
 OVERHEAD_BYTES: Final = 4 * tarfile.BLOCKSIZE
 """What an entry usually needs besides its content, at most."""
@@ -49,6 +52,19 @@ bring_back() {
         printf '%s\\n' "$error" >&2
         exit $status
     fi
+    report_unless_back "$@"
+}
+
+# cas can't set a mode, so mounts and downloads would let everybody read such a file.
+leave_private() {
+    name=$1 file=$here/$2
+    shift 2
+    grep -Fxqs -e "$name" "$here/done" && return
+    error="it was private, so upload it with put, which keeps its mode"
+    report_unless_back "$@"
+}
+
+report_unless_back() {
     if "$@" read -- "$name" >"$here/current" 2>/dev/null </dev/null && cmp -s "$here/current" "$file"; then
         return
     fi
@@ -132,9 +148,9 @@ class Archive:
         condition = "if running the undo again fails because the history no longer has the files"
         return f"{condition}, bring them back with: {extract} && {script} {program}"
 
-    def finish(self, reversals: Sequence[Reversal], entries: dict[Name, str]) -> None:
+    def finish(self, reversals: Sequence[Reversal], entries: dict[Name, str], saved_file: _SavedFile) -> None:
         """Add the script and the end of the archive, and flush it to disk. Raises OSError."""
-        calls = [_call_for(each, entries[each.name]) for each in reversals if each.needs_upload]
+        calls = [_call_for(each, entries[each.name], saved_file(each.name)) for each in reversals if each.needs_upload]
         script = "".join([_SCRIPT_START, *calls, _SCRIPT_END]).encode("utf-8", "surrogateescape")
         self.spool.seek(0, os.SEEK_END)
         self.spool.write(_header(_SCRIPT_NAME, len(script), _OWNER_ONLY, int(time.time())))
@@ -164,8 +180,12 @@ def _argument_for(name: Name) -> bytes:
     return name.replace(b"%20", b" ")
 
 
-def _call_for(reversal: Reversal, entry: str) -> str:
+def _call_for(reversal: Reversal, entry: str, saved: File | None) -> str:
     """Return the script's line for a file. Like the undo, it only replaces the version that the plan has judged."""
     name = _argument_for(reversal.name).decode("utf-8", "surrogateescape")
+    mode = None if saved is None else mode_in(dict(saved.attributes))
+    is_private = mode is not None and not mode & stat.S_IROTH
+    if is_private and not reversal.current:  # An existing file keeps its mode.
+        return f'leave_private {shlex.join([name, entry])} "$@"\n'
     expiry = f"--expires={reversal.ttl_seconds}" if reversal.ttl_seconds else "--keep-expiry"
     return f'bring_back {shlex.join([name, entry, str(reversal.current), expiry])} "$@"\n'

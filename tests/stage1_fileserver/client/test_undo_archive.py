@@ -180,3 +180,16 @@ def test_repeating_the_advice_does_not_take_back_a_later_deletion(client, monkey
     client.delete("top/5")
     assert follow(advice).returncode == 0
     assert not client.exists("top/5")
+
+
+def test_a_private_file_does_not_come_back_readable_by_all(server, client, temporary, monkeypatch):
+    client.write("top/z/key", "secret", attributes={"mode": "100600"})
+    client.write("top/z/notes", "public", attributes={"mode": "100644"})
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client))
+    recovery = follow(advice)
+    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/z/key"])
+    assert not client.exists("top/z/key")
+    (extracted,) = temporary.glob("*/files/top/z/key")
+    assert invoke("fs", "--servers", server.servers[0], "put", extracted, "top/z/key").returncode == 0
+    assert b"100600" in invoke("fs", "--servers", server.servers[0], "info", "--json", "top/z/key").stdout
+    assert follow(advice).returncode == 0
