@@ -193,3 +193,10 @@ def test_a_private_file_does_not_come_back_readable_by_all(server, client, tempo
     assert invoke("fs", "--servers", server.servers[0], "put", extracted, "top/z/key").returncode == 0
     assert b"100600" in invoke("fs", "--servers", server.servers[0], "info", "--json", "top/z/key").stdout
     assert follow(advice).returncode == 0
+
+
+def test_the_advice_names_the_servers_from_the_environment(server, client, monkeypatch):
+    """It may be pasted into another shell, where the default is a different cluster."""
+    monkeypatch.setenv("QUINTET_SERVERS", str(server.servers[0]))
+    done = invoke("fs", "undo", "top/", "--since", delete_by_mistake(client))
+    assert f"--servers={server.servers[0]}" in done.stderr.decode()

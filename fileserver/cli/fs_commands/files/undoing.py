@@ -178,7 +178,7 @@ def _program(cluster: ClusterAccess) -> str:
     """Return the start of a command line that reaches the same cluster as the same user."""
     root = click.get_current_context().find_root()
     options = {key: root.params[key] for key in ("ca", "cert", "key", "user", "token_file")}
-    if root.get_parameter_source("servers") is ParameterSource.COMMANDLINE:
+    if root.get_parameter_source("servers") is not ParameterSource.DEFAULT:
         options["servers"] = ",".join(map(str, cluster.servers))
     words = [f"--{key.replace('_', '-')}={value}" for key, value in options.items() if value and value != "-"]
     return command_line(*words).rstrip()
