@@ -279,7 +279,7 @@ def test_a_star_within_a_prefix_gets_a_warning(fs):
         patch.setenv("QUINTET_TOKEN", token.stdout.decode())
         removed = fs("--user", "anna", "users", "remove", "--all")
     assert (removed.returncode, removed.stdout) == (0, b"")
-    assert b"anybody may read, change and administer everything" in removed.stderr
+    assert b"anybody on the servers' machines may read, change and administer everything" in removed.stderr
 
 
 def test_a_server_without_a_port_has_the_usual_one():
