@@ -19,11 +19,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, TypeAlias
 
-from fileserver.host.durable_file import flush_directory
 from fileserver.model.attributes.metadata import PERMISSIONS, mode_in, parse_mtime
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.names import path_of
+from raftnode import portable
 
 _SavedFile: TypeAlias = Callable[[Name], File | None]
 
@@ -157,10 +157,9 @@ class Archive:
         self.spool.write(script + padding_for(len(script)))
         self.spool.write(bytes(2 * tarfile.BLOCKSIZE))
         self.spool.flush()
-        os.fsync(self.spool.fileno())
-        with suppress(PermissionError):  # Windows can't open a directory, and TMPDIR needn't be readable.
-            flush_directory(self._directory)
-            flush_directory(self._directory.parent)
+        portable.flush(self.spool.fileno())
+        _try_to_flush(self._directory)
+        _try_to_flush(self._directory.parent)
 
     def note_done(self, names: Sequence[Name]) -> None:
         """Tell the script to skip files that the undo has changed. Without this note, it would compare them."""
@@ -178,6 +177,15 @@ class Archive:
 def _argument_for(name: Name) -> bytes:
     """Return how the script spells a name. ``a%20b`` would be ambiguous if another file had that text as its path."""
     return name.replace(b"%20", b" ")
+
+
+def _try_to_flush(directory: Path) -> None:
+    with suppress(OSError):  # Windows can't open a directory, and TMPDIR needn't be readable.
+        descriptor = os.open(directory, os.O_RDONLY)
+        try:
+            portable.flush(descriptor)
+        finally:
+            os.close(descriptor)
 
 
 def _call_for(reversal: Reversal, entry: str, saved: File | None) -> str:
