@@ -161,11 +161,14 @@ class _Changes:
             self.version = await self._commit(commands)
 
     async def _commit_reverts(self, commands: list[TransactionCommand]) -> None:
-        from fileserver.client import file_revert  # noqa: PLC0415 - few programs need it
+        from fileserver.client.file_revert import (  # noqa: PLC0415 - few programs need it
+            log_changed_expiries,
+            refuse_split_reverts,
+        )
 
-        await file_revert.refuse_split_reverts(self._session, commands)
+        await refuse_split_reverts(self._session, commands)
         self.version = await self._commit(commands)
-        await file_revert.log_changed_expiries(self._session, commands)
+        await log_changed_expiries(self._session, commands)
 
     async def _commit(self, commands: list[TransactionCommand]) -> int:
         if self._attachments:
