@@ -160,7 +160,7 @@ def hello_examples() -> list[bytes]:
         Hello(cluster="", server_id=0, highest_version=100),
     )
     first_release = cbor2.dumps(["raftnode", 8, "demo", 2, 77, 0])
-    known_fields = cbor2.loads(encode_hello(Hello(cluster="demo", server_id=2, highest_version=13)))
+    known_fields = cbor2.loads(encode_hello(Hello(cluster="demo", server_id=2)))
     later = cbor2.dumps([*known_fields, b"new", 1.5])
     return [*map(encode_hello, hellos), first_release, later]
 
