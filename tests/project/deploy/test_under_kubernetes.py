@@ -78,7 +78,8 @@ def recover_from_a_lost_majority(machine: ContainerMachine) -> None:
     assert not failed_hooks(machine, "default")
     machine.run("kubectl delete pvc data-quintet-{3,4,5}")
     machine.converse(guide("rescue-2 -- quintet-fileserver recover"), "Make a new cluster?", "y")
-    until("all pods run", lambda: machine.succeeds("for n in 1 3 4 5; do kubectl exec quintet-$n -- true; done"))
+    for number in (1, 3, 4, 5):
+        await_new_address(machine, f"quintet-{number}")
     assert machine.run(f"{FS} read greeting") == "hello"
 
 
