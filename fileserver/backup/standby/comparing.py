@@ -20,6 +20,8 @@ EXPIRED: Final = File(version=0, deadline_us=1, size=0, content=b"")
 EARLY_US_MAX: Final = 1_500_000
 LATE_US_MAX: Final = 2_500_000
 """How long after its original a copy may seem to expire. Times to live are rounded up at each step."""
+CHECK_MARGIN_US: Final = 2 * MICROSECONDS
+"""What ``--check`` tolerates beyond a pass. Its listings round both TTLs anew, so it may see more than the pass did."""
 TARGET: Final = "--to (see QUINTET_TO_USER and QUINTET_TO_TOKEN)"
 
 
@@ -50,12 +52,13 @@ def _mtime_us(attribute: str) -> int:
     return (parse_mtime(attribute) or 0) // 1000
 
 
-def expires_alike(original: File, copy: File, now_us: int, late_us: int = LATE_US_MAX) -> bool:
+def expires_alike(original: File, copy: File, now_us: int, late_us: int = LATE_US_MAX, margin_us: int = 0) -> bool:
     """Return whether two files expire at about the same time. A copy that is nearly due mustn't be the first."""
     if not (original.deadline_us and copy.deadline_us):
         return original.deadline_us == copy.deadline_us
     expires_much_sooner = original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
-    return -EARLY_US_MAX <= copy.deadline_us - original.deadline_us <= late_us and not expires_much_sooner
+    delay_us = copy.deadline_us - original.deadline_us
+    return -EARLY_US_MAX - margin_us <= delay_us <= late_us + margin_us and not expires_much_sooner
 
 
 def is_due(file: File, now_us: int) -> bool:
@@ -171,7 +174,12 @@ class Pair:
         return [record for record in source_records if record.source_id == self.target.label]
 
     def differences(
-        self, originals: Mapping[Name, File], copies: Mapping[Name, File], *, needs_date: bool = False
+        self,
+        originals: Mapping[Name, File],
+        copies: Mapping[Name, File],
+        *,
+        needs_date: bool = False,
+        margin_us: int = 0,
     ) -> dict[Name, File]:
         """Return the originals whose copies differ, and `ABSENT` for the files to delete."""
         now_us = self.source.now_us()
@@ -184,7 +192,7 @@ class Pair:
                 and original.content == copy.content
                 and flags_of(original.attributes) == flags_of(copy.attributes)
                 and looks_alike(original, copy, needs_date=needs_date)
-                and expires_alike(original, copy, now_us, late_us)
+                and expires_alike(original, copy, now_us, late_us, margin_us)
             )
             if not is_equal:
                 wanted[name] = original

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from fileserver.backup.copying import Pass
+from fileserver.backup.copying import Pass, list_differences
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.client import Client
@@ -222,6 +222,26 @@ def test_rounded_times_to_live_are_no_difference(source, target, late_seconds, d
     original = File(1, pair.source.now_us() + 1_000_000_000, 1, b"1")
     copy = original._replace(deadline_us=original.deadline_us + int(late_seconds * 1_000_000))
     assert bool(pair.differences({b"a": original}, {b"a": copy})) == differs
+
+
+@pytest.mark.parametrize(("late_seconds", "differs"), [(-4, True), (-2.4, False), (5.9, False), (8, True)])
+def test_a_check_accepts_the_ttls_that_a_pass_has_left_however_they_are_rounded(
+    source, target, top, late_seconds, differs
+):
+    """A pass leaves a copy that seems 1.5 seconds early or 5 late, and the next listing can add a second to that."""
+    name = f"{top}a".encode()
+    source.write(name, "x", expires_in_seconds=1000), target.write(name, "x", expires_in_seconds=1000)
+    pair = Pair(source.session, target.session, top.encode(), deletes=True)
+    inventories = Pair.inventories
+
+    async def shifted(pair, who):
+        originals, copies = await inventories(pair, who)
+        deadline_us = originals.files[name].deadline_us + int(late_seconds * 1_000_000)
+        copies.files[name] = copies.files[name]._replace(deadline_us=deadline_us)
+        return originals, copies
+
+    with patch.object(Pair, "inventories", shifted):
+        assert bool(run(list_differences(pair))) == differs
 
 
 def test_each_transaction_does_not_go_through_all_deleted_files_again(source, target, top, monkeypatch):
