@@ -196,7 +196,7 @@ def test_a_private_file_does_not_come_back_readable_by_all(server, client, tempo
 
 
 def test_the_advice_names_the_servers_from_the_environment(server, client, monkeypatch):
-    """It may be pasted into another shell, where the default is a different cluster."""
+    """The advice may be pasted into another shell, where the default is a different cluster."""
     monkeypatch.setenv("QUINTET_SERVERS", str(server.servers[0]))
     done = invoke("fs", "undo", "top/", "--since", delete_by_mistake(client))
     assert f"--servers={server.servers[0]}" in done.stderr.decode()
