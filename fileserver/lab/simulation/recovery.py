@@ -30,9 +30,13 @@ from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QU
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE
 from fileserver.store.tables.history.slots import CHANGE_BYTES
+from raftnode.disk_tasks.scrubber import SCHEDULE_NAME
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
-from raftnode.storage import reserved_inodes
+from raftnode.storage import reserve, reserved_inodes
+from raftnode.storage.clock_file import CLOCK_NAME
 from raftnode.storage.errors import EntriesGone, LogCorrupt
+from raftnode.storage.log_end import LOG_END_NAME
+from raftnode.storage.segments import SPARES_MAX
 from statemachine.state.election_timer import LENGTHENED_MAX
 
 AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient | Program
@@ -57,7 +61,10 @@ REPAIRED_US = 15_000_000
 """How long a pass of the scrubber may take, or the pause before it."""
 SNAPSHOTS_MAX = 6
 """Two, and those that a power cut or a disk error kept from being deleted: the next one that is made removes them."""
-SPARE_FILES_MAX = 6
+FIXED_NAMES = frozenset({"lock", "scrub", CLOCK_NAME, LOG_END_NAME, SCHEDULE_NAME, *reserve.NAMES})
+"""A healthy server may have each of these files, however short its log is."""
+RECYCLED_MAX = SPARES_MAX + 1
+"""The spare segments, and the file that is prepared as the next segment."""
 LOG_GROWTH_MAX = 8
 """How many times as large as a snapshot, or as the log that leads to one, the log may become."""
 SEGMENTS_MAX = 6
@@ -282,10 +289,13 @@ class _Recovery:
         log_bytes_max += SEGMENTS_MAX * max(options.segment_bytes or 0, SEGMENT_BYTES)
         if server.blob_files.has_been_full:  # That may have delayed the newest snapshot for any length of time.
             log_bytes_max += _bytes_between_snapshots(server)
-        other_files = len(names) - len(snapshots) - sum(name.startswith(reserved_inodes.PREFIX) for name in names)
+        varying = [name for name in names if name not in FIXED_NAMES and not name.startswith(reserved_inodes.PREFIX)]
+        recycled_files = sum(name.startswith("log-") and name.endswith(".tmp") for name in varying)
+        other_files = len(varying) - len(snapshots) - recycled_files
         if (
             len(snapshots) > SNAPSHOTS_MAX
-            or other_files > SPARE_FILES_MAX + log_bytes_max // (options.segment_bytes or SEGMENT_BYTES)
+            or recycled_files > RECYCLED_MAX
+            or other_files > log_bytes_max // (options.segment_bytes or SEGMENT_BYTES)
             or log_bytes > log_bytes_max
         ):
             return f"server {server.server_id} keeps files that it doesn't need: {sizes}"

@@ -19,6 +19,7 @@ from fileserver.model.content.blobs import Extent
 from fileserver.model.content.contents import Content
 from fileserver.store.commands import sealing
 from fileserver.store.formats.batches import Payload
+from raftnode.storage import segments
 from tests.stage5_evidence.planted.buggy_server import USUAL
 from tests.support.effort import first
 
@@ -58,6 +59,21 @@ def test_a_rotated_log_is_not_opened_under_its_former_name() -> None:
     """In this run, a mount's kernel takes more than two seconds to drop that name."""
     outcome = run(Trial(seed=56, duration_us=60 * SECOND_US))
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
+def test_recycled_segments_are_not_leftovers() -> None:
+    """This run ends with a full reserve and two recycled segments, and its limit for the log is the lowest."""
+    outcome = run(Trial(seed=1_790_349, duration_us=10 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
+@pytest.mark.slow
+def test_recycled_segments_that_pile_up_are_leftovers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(segments, "SPARES_MAX", 1_000_000)
+    monkeypatch.setattr(segments.SpareSegments, "take", lambda _spares, _size_bytes: None)
+    values = USUAL | settings.parse("servers=3 faults=none snapshot-log-bytes=330 segment-bytes=1024")
+    outcome = run(Trial(seed=1, duration_us=10 * SECOND_US, values=values))
+    assert "keeps files that it doesn't need" in str(outcome.failure)
 
 
 @pytest.mark.quick
