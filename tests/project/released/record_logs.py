@@ -78,6 +78,8 @@ SPECIAL_CONTENTS = {
     "upload": (b"piece", PIECE),
 }
 """By the command's title."""
+WEBHOOK_KEYS = b"a" * 32, b"b" * 32, b"a" * 12 + b"c" * 20
+"""The last one has the id of the first."""
 OWNED = ("gid", "8"), ("mode", "0100600"), ("uid", "7")
 LOCKED = (("quintet-lock", "1"),)
 COUNTERS = b"7", b" -3\n", b"+007", b"%d" % (2**63 - 1), b"%d" % -(2**63), b"%d" % 2**63, b"1.5", b"", b"1".ljust(5000)
@@ -126,6 +128,10 @@ FIELDS = {
     "transactions": (0, 0, 1, 99),
     "ranges": (b"\1" + bytes(11) + b"\2\0\0\0",),
     "sources": (bytes(32),),
+    "key: bytes": (*WEBHOOK_KEYS, *WEBHOOK_KEYS, b"nonsense"),
+    "id: bytes": (*(key[:12] for key in WEBHOOK_KEYS), b"nonsense"),
+    "epoch": (1, 1, 1, 2, -1),
+    "lag_us": (0, 0, 5 * SECOND_US),
 }
 """By name, or by name and type if commands differ. The values of other fields follow from their types."""
 VERSION_FIELDS = "version", "if_version", "identity", "id", "at", "first_version", "last_version", "twin_version"
@@ -205,6 +211,20 @@ _REVOKING = Theme(
     has_users=True,
 )
 _NAMING = Theme((*["set domain"] * 8, "remove domain"), fields={"name": HOSTS, "content": DOMAINS})
+_WEBHOOKS = Theme(("write", "set webhook", "note webhook", "note webhook", "retire webhook"))
+_SEALING_SMALL_FILES = Theme(
+    ("write", "write", "seal", "seal", "append", "copy", "rename", "delete", "revert", "touch"),
+    has_rule=True,
+    fields={
+        "name": (b"a", b"b"),
+        "content": (b"7", b"small " * 170, b"small " * 171, b"four" * 1024, b"7".ljust(2000)),
+    },
+)
+_KEEPING_OWNERS = Theme(
+    ("write", "write", "cas", "copy", "rename", "revert", "delete"),
+    has_rule=True,
+    fields={"name": (b"a", b"b"), "attributes": ((), (), OWNED, (("mode", "0120777"),), (("uid", "9"),))},
+)
 THEMES = (
     Theme(("write", "delete", "revert-all"), has_rule=True, fields={"attributes": ((), LOCKED), "exptime": (0, 900)}),
     Theme(("write",), fields={"attributes": ((), OWNED)}),
@@ -255,6 +275,15 @@ THEMES = (
     attrs.evolve(_NAMING, is_upgraded=True),
     attrs.evolve(_NAMING, is_restored=True, restored_settings=(RESTORED_DOMAINS,)),
     Theme(("restrict members", "restrict members", "revoke invitations", "set user"), has_users=True),
+    _WEBHOOKS,
+    attrs.evolve(_WEBHOOKS, titles=(*_WEBHOOKS.titles, "set user", "remove user"), has_users=True),
+    *(
+        attrs.evolve(theme, is_upgraded=is_upgraded)
+        for theme in (_SEALING_SMALL_FILES, _KEEPING_OWNERS)
+        for is_upgraded in (False, True)
+    ),
+    Theme(("lifecycle",)),
+    attrs.evolve(_CHANGING_LOCKS, titles=(*_CHANGING_LOCKS.titles, "delete", "delete-all", "rename-all", "check")),
 )
 
 
@@ -365,6 +394,8 @@ class Declared:
             return b"", b"d/", b"d/", b"d/a"
         if title in ("lifecycle", "set-bucket", "object-lock"):
             return (b"d/",)
+        if title.endswith(" webhook"):
+            return b"d/", b"d/", b"d/", b""
         if title.endswith(("-all", " standby")) or title in ("keep", "lock-rule", "unlock", "lease", "set quota"):
             return PREFIXES
         return self.theme.fields.get("name", NAMES)
@@ -389,7 +420,7 @@ class Declared:
             return self.theme.fields[field.name]
         if field.name == "content":
             return SPECIAL_CONTENTS.get(title, CONTENTS)
-        if field.name in VERSION_FIELDS:
+        if field.name in VERSION_FIELDS and field.type != "bytes":
             file = self.store.lookup(name)
             absent = self.store.version if title == "delete-version" else 0  # The last change may be its tombstone.
             current = (getattr(file, "identity", 0) if field.name == "identity" else file.version) if file else absent
