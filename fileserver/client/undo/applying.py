@@ -141,8 +141,10 @@ class Undo:
             versions = EarlierVersions(self._session, archive.spool, entries)
             await self._check_batches(batches)
             await _save(batches, versions)  # The first batch is included, since its outcome may stay unknown.
+            uploads = [each for each in reversals if each.needs_upload]
+            present = await existing(self._session, [each.name for each in uploads if each.current], is_exact=True)
             with explaining_full_disk(size_bytes):
-                archive.finish(reversals, entries, versions.saved_file)
+                archive.finish(uploads, entries, versions.saved_file, present)
             self.advice = advice
             await self._apply(deque(batches), versions)
             self.advice = ""
@@ -338,6 +340,8 @@ def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
 
     The oldest come first, because the undo's own changes push those out of the history. But a created file may be a
     copy of a deleted one, so it goes only once all of those are back. The same holds for a renamed file.
+
+    Folders' markers come back before any file, since a private folder protects its files only through its marker.
     """
     groups: dict[Name, list[Reversal]] = {}
     for each in sorted(reversals, key=lambda each: (each.since, each.name)):
@@ -352,6 +356,7 @@ def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
         renamed = [key for key in TopologicalSorter(sources).static_order() if key in sources]
     others = [files for key, files in groups.items() if key not in sources]
     returning = [files for files in others if any(each.earlier for each in files)]
+    returning.sort(key=lambda files: not files[0].name.endswith(b"/"))
     created = [files for files in others if not any(each.earlier for each in files)]
     renamed_groups = [groups[key] for key in renamed]
     return returning + renamed_groups + created

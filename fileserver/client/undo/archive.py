@@ -14,7 +14,7 @@ import tempfile
 import time
 import unicodedata
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, TypeAlias
@@ -30,6 +30,7 @@ _SavedFile: TypeAlias = Callable[[Name], File | None]
 OVERHEAD_BYTES: Final = 4 * tarfile.BLOCKSIZE
 """What an entry usually needs besides its content, at most."""
 _COMPONENT_BYTES_MAX: Final = 255
+_DEFAULT_MODE: Final = 0o644
 _OWNER_ONLY: Final = 0o600
 _SCRIPT_NAME: Final = "bring-back.sh"
 _SCRIPT_START: Final = """\
@@ -55,18 +56,18 @@ bring_back() {
     report_unless_back "$@"
 }
 
-# cas can't set a mode, so mounts and downloads would let everybody read such a file.
-leave_private() {
-    name=$1 file=$here/$2
-    shift 2
+# cas can't set a mode, so mounts and downloads would let everybody read a private file, and show a link as text.
+leave_alone() {
+    name=$1 file=$here/$2 version=$3 error=$4
+    shift 4
     grep -Fxqs -e "$name" "$here/done" && return
-    error="it was private, so upload it with put, which keeps its mode"
     report_unless_back "$@"
 }
 
 report_unless_back() {
-    if "$@" read -- "$name" >"$here/current" 2>/dev/null </dev/null && cmp -s "$here/current" "$file"; then
-        return
+    if "$@" read -- "$name" >"$here/current" 2>/dev/null </dev/null; then
+        cmp -s "$here/current" "$file" && return
+        [ "$version" = 0 ] && error="somebody has created it again"
     fi
     printf 'left %s alone; its earlier content is in %s\\n    %s\\n' "$name" "$file" "$error" >&2
     failures=$((failures + 1))
@@ -110,7 +111,7 @@ def _is_plain(name: Name) -> bool:
 def header_for(entry: str, file: File) -> bytes:
     """Return what precedes a file's content in the archive."""
     attributes = dict(file.attributes)
-    mode = mode_in(attributes) or 0o644
+    mode = mode_in(attributes) or _DEFAULT_MODE
     mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, "")) or file.modified_us * 1000
     return _header(entry, file.size, mode & PERMISSIONS | _OWNER_ONLY, mtime_ns // 10**9)
 
@@ -148,9 +149,18 @@ class Archive:
         condition = "if running the undo again fails because the history no longer has the files"
         return f"{condition}, bring them back with: {extract} && {script} {program}"
 
-    def finish(self, reversals: Sequence[Reversal], entries: dict[Name, str], saved_file: _SavedFile) -> None:
-        """Add the script and the end of the archive, and flush it to disk. Raises OSError."""
-        calls = [_call_for(each, entries[each.name], saved_file(each.name)) for each in reversals if each.needs_upload]
+    def finish(
+        self,
+        uploads: Sequence[Reversal],
+        entries: dict[Name, str],
+        saved_file: _SavedFile,
+        present: Mapping[Name, File],
+    ) -> None:
+        """Add the script and the end of the archive, and flush it to disk. Raises OSError.
+
+        ``present`` has the files that the uploads replace.
+        """
+        calls = [_call_for(each, entries[each.name], saved_file(each.name), present.get(each.name)) for each in uploads]
         script = "".join([_SCRIPT_START, *calls, _SCRIPT_END]).encode("utf-8", "surrogateescape")
         self.spool.seek(0, os.SEEK_END)
         self.spool.write(_header(_SCRIPT_NAME, len(script), _OWNER_ONLY, int(time.time())))
@@ -188,12 +198,28 @@ def _try_to_flush(directory: Path) -> None:
             os.close(descriptor)
 
 
-def _call_for(reversal: Reversal, entry: str, saved: File | None) -> str:
+def _call_for(reversal: Reversal, entry: str, saved: File | None, present: File | None) -> str:
     """Return the script's line for a file. Like the undo, it only replaces the version that the plan has judged."""
     name = _argument_for(reversal.name).decode("utf-8", "surrogateescape")
-    mode = None if saved is None else mode_in(dict(saved.attributes))
-    is_private = mode is not None and not mode & stat.S_IROTH
-    if is_private and not reversal.current:  # An existing file keeps its mode.
-        return f'leave_private {shlex.join([name, entry])} "$@"\n'
+    if advice := _advice_instead_of_cas(reversal.name, saved, present):
+        return f'leave_alone {shlex.join([name, entry, str(reversal.current), advice])} "$@"\n'
     expiry = f"--expires={reversal.ttl_seconds}" if reversal.ttl_seconds else "--keep-expiry"
     return f'bring_back {shlex.join([name, entry, str(reversal.current), expiry])} "$@"\n'
+
+
+def _advice_instead_of_cas(name: Name, saved: File | None, present: File | None) -> str:
+    """Say how to bring back a file whose mode is essential; empty for others. ``cas`` keeps the present mode."""
+    mode = _mode_of(name, saved)
+    if stat.S_ISLNK(mode):
+        return "it was a symbolic link to the path in that file, so create it again"
+    if mode & stat.S_IROTH or not _mode_of(name, present) & stat.S_IROTH:
+        return ""
+    if stat.S_ISDIR(mode):
+        return f"it was a private folder, so put an empty directory with mode {stat.S_IMODE(mode):o} there"
+    advice = "it was private, so upload it with put, which keeps its mode"
+    return advice if present is None else f"{advice}, unless log shows that somebody has written it since"
+
+
+def _mode_of(name: Name, file: File | None) -> int:
+    mode = None if file is None else mode_in(dict(file.attributes), is_folder=name.endswith(b"/"))
+    return _DEFAULT_MODE if mode is None else mode

@@ -195,6 +195,40 @@ def test_a_private_file_does_not_come_back_readable_by_all(server, client, tempo
     assert follow(advice).returncode == 0
 
 
+def test_a_private_file_does_not_come_back_with_the_mode_of_the_mistake(client, monkeypatch):
+    client.write("top/z/opened", "secret", attributes={"mode": "100600"})
+    client.write("top/z/private", "secret", attributes={"mode": "100600"})
+    since = delete_by_mistake(client)
+    client.write("top/z/opened", "bad", attributes={"mode": "100644"})
+    client.write("top/z/private", "bad", attributes={"mode": "100600"})
+    fail_after(monkeypatch, 2, OutcomeUnknownError())
+    with pytest.raises(OutcomeUnknownError) as raised:
+        client.undo("top/", since, allow_loss=True)
+    assert follow(str(raised.value)).returncode == 5
+    assert contents(client) == FILES | {"top/z/opened": b"bad", "top/z/private": b"secret"}
+
+
+def test_the_script_does_not_advise_overwriting_a_new_file(client, monkeypatch):
+    client.write("top/z/key", "secret", attributes={"mode": "100600"})
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client))
+    client.write("top/z/key", "somebody's work")
+    recovery = follow(advice)
+    assert (recovery.returncode, b"with put" in recovery.stderr) == (5, False)
+
+
+def test_a_link_does_not_come_back_as_a_regular_file(client, monkeypatch):
+    client.write("top/z/link", "../0", attributes={"mode": "120777"})
+    recovery = follow(interrupt(client, monkeypatch, delete_by_mistake(client)))
+    assert (recovery.returncode, b"symbolic link" in recovery.stderr, contents(client)) == (5, True, FILES)
+
+
+def test_a_private_folder_is_back_before_its_files(client, monkeypatch):
+    client.write("top/z/", "", attributes={"mode": "40700"})
+    files = FILES | {"top/z/notes": b"secret"}
+    assert follow(interrupt(client, monkeypatch, delete_by_mistake(client, files))).returncode == 0
+    assert dict(client.info("top/z/").attributes)["mode"] == "40700"
+
+
 def test_the_advice_names_the_servers_from_the_environment(server, client, monkeypatch):
     """The advice may be pasted into another shell, where the default is a different cluster."""
     monkeypatch.setenv("QUINTET_SERVERS", str(server.servers[0]))
