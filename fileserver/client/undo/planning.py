@@ -428,6 +428,8 @@ def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope, *, has_rest: b
         "nothing was changed, because the period isn't completely known: neither a retention rule nor the history has "
         f"{', '.join(texts[:NAMED_MAX])}{more}; {', or '.join(remedies) or 'get the earlier files from a backup'}"
     )
+    if unknown.prefixes:
+        text += "; but after an interrupted undo, use its archive, because a later --since would take that undo back"
     error = UnknownPastError(text, scope.known_since, None)
     error.name = _text(name)
     error.unknown = unknown

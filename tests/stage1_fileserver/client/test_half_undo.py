@@ -304,7 +304,9 @@ def test_a_period_from_before_the_rule_is_answered_with_a_later_one(files, top, 
                 changes.write(f"busy{number}", bytes(100))
     files.keep(top)
     files.write(f"{top}a", "bad")
-    later = re.search(rb"use --since (\d+)", undo("--since", since).stderr)[1]
+    refusal = undo("--since", since).stderr
+    assert b"after an interrupted undo, use its archive" in refusal
+    later = re.search(rb"use --since (\d+)", refusal)[1]
     assert undo("--since", later.decode()).returncode == 0
     assert contents(files, top) == {"a": b"first"}
 
