@@ -53,10 +53,13 @@ def _mtime_us(attribute: str) -> int:
 
 
 def expires_alike(original: File, copy: File, now_us: int, late_us: int = LATE_US_MAX, margin_us: int = 0) -> bool:
-    """Return whether two files expire at about the same time. A copy that is nearly due mustn't be the first."""
+    """Return whether two files expire at about the same time.
+
+    A copy that is nearly due mustn't be the first, unless there is a margin: any early copy gets there in the end.
+    """
     if not (original.deadline_us and copy.deadline_us):
         return original.deadline_us == copy.deadline_us
-    expires_much_sooner = original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
+    expires_much_sooner = not margin_us and original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
     delay_us = copy.deadline_us - original.deadline_us
     return -EARLY_US_MAX - margin_us <= delay_us <= late_us + margin_us and not expires_much_sooner
 

@@ -244,6 +244,28 @@ def test_a_check_accepts_the_ttls_that_a_pass_has_left_however_they_are_rounded(
         assert bool(run(list_differences(pair))) == differs
 
 
+@pytest.mark.parametrize(
+    ("original_seconds", "copy_seconds", "differs"), [(None, 6, False), (9, 6, False), (None, 60, True), (60, 6, True)]
+)
+def test_a_check_accepts_those_ttls_until_both_files_have_expired(
+    source, target, top, original_seconds, copy_seconds, differs
+):
+    name = f"{top}a".encode()
+    pair = Pair(source.session, target.session, top.encode(), deletes=True)
+    inventories = Pair.inventories
+
+    async def nearly_expired(pair, who):
+        sides = await inventories(pair, who)
+        now_us = pair.source.now_us()
+        for side, seconds in zip(sides, (original_seconds, copy_seconds), strict=True):
+            if seconds:
+                side.files[name] = File(1, now_us + seconds * 1_000_000, 1, b"x")
+        return sides
+
+    with patch.object(Pair, "inventories", nearly_expired):
+        assert bool(run(list_differences(pair))) == differs
+
+
 def test_each_transaction_does_not_go_through_all_deleted_files_again(source, target, top, monkeypatch):
     looks = count()
 
