@@ -68,16 +68,18 @@ BUNDLES: Final = {
         search_paths={},
         defaults={"S3_LIBRARIES_PYTHON": "bin/python"},
     ),
+    # The Go clients from version 7.29 of OpenAPI Generator need a newer Go than Debian 12 has.
     "generators": Bundle(_programs_from_pypi, ["openapi-generator-cli==7.26.0", "openapi-python-client==0.29.1"]),
     # The clients from openapi-python-client need an httpx below 0.29.
     "httpx": Bundle(_libraries_from_pypi, ["httpx==0.28.1", "httpcore==1.0.9"], {"PYTHONPATH": "."}),
     "atheris": Bundle(_libraries_from_pypi, ["atheris==3.0.0"], {"PYTHONPATH": "."}),
     "node-packages": Bundle(
         _from_npm,
-        ["typescript@7.1.2", "axe-core@4.14.1", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
+        ["typescript@7.1.2", "axe-core@4.14.2", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
         {"PATH": "node_modules/.bin", "NODE_PATH": "node_modules"},
     ),
     "esbuild": Bundle(_from_npm, ["esbuild@0.28.2"], {"PATH": "node_modules/.bin"}),
+    # Version 7 needs Node.js 22, which Debian 12 lacks.
     "companion": Bundle(_from_npm, ["@uppy/companion@6.2.2"], {"NODE_PATH": "node_modules"}),
 }
 
