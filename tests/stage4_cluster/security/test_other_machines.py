@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
@@ -20,6 +20,7 @@ import pytest
 from fileserver import __version__
 from fileserver.client import Client
 from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.operations.upgrades import AT_PREVIOUS_VERSION
 from tests.support.processes import Process
 
 pytestmark = pytest.mark.linux("namespaces")
@@ -53,9 +54,11 @@ def command_for(directory: Path, server_id: int, *options: str) -> list[str]:
 
 
 @contextmanager
-def running(directory: Path, server_id: int, *options: str, checkout: Path = ROOT) -> Iterator[Process]:
+def running(
+    directory: Path, server_id: int, *options: str, checkout: Path = ROOT, prefix: Sequence[str] = ()
+) -> Iterator[Process]:
     """Run a server, and kill it in the end."""
-    command = command_for(directory, server_id, "--log-to-stderr", *options)
+    command = [*prefix, *command_for(directory, server_id, "--log-to-stderr", *options)]
     with Process(command, cwd=directory, env=program_environment(checkout), stderr=subprocess.PIPE) as server:
         try:
             assert any(b"event=serving " in line for line in server.stderr)
@@ -183,6 +186,7 @@ def check_config(directory: Path, *options: str) -> tuple[int, bool]:
 
 
 def upgrade(directory: Path, previous: Path) -> None:
+    """The server stays at the previous cluster version, as in an unfinished upgrade, so that it can go back."""
     configure(directory, SERVER)
     for _ in range(2):  # Having run this release once doesn't count after going back.
         with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
@@ -195,12 +199,12 @@ def upgrade(directory: Path, previous: Path) -> None:
             )
             assert (done.returncode, names_remedies(done.stderr)) == (2, True), done.stderr
             assert b"--open only once" in done.stderr
-        with running(directory, 1, "--open"):
+        with running(directory, 1, "--open", prefix=AT_PREVIOUS_VERSION):
             assert line_from(PUBLIC, WRITE).startswith(b"OK")
             assert http_from(PUBLIC, "/files/a", PROXY_HEADERS[0]) == (200, b"x")
             assert http_from(PUBLIC, "/status")[0] == 200
     assert check_config(directory) == (0, False)
-    with running(directory, 1):
+    with running(directory, 1, prefix=AT_PREVIOUS_VERSION):
         assert names_remedies(line_from(PUBLIC, WRITE))
     with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
         assert check_config(directory, "--open") == check_config(directory, "--listen", "127.0.0.1") == (0, False)
