@@ -103,7 +103,7 @@ def test_one_server_was_left_on_the_old_release(browser: Browser, previous_relea
         for server in (UPGRADED, RESTARTED):
             trio.run(restart, aged, server)
         with signed_in(browser, aged, UPGRADED, "root", aged.token, "http") as page:
-            expect(problems_on(page)).to_contain_text(f"but not on server {REFILLED}.")
+            expect(problems_on(page)).to_contain_text(f"an older release runs on server {REFILLED}.")
 
 
 def test_users_and_quotas_are_shown_as_text(browser: Browser, aged: AgedCluster) -> None:

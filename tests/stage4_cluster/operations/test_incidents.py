@@ -90,7 +90,7 @@ async def test_one_server_was_left_on_the_old_release(previous_release: Path, tm
         for server in (UPGRADED, RESTARTED):
             await restart(aged, server)
         for server in SERVERS.values():
-            assert aged.fs(server, "health --wait 50s").count(f"but not on server {REFILLED}.") == 1
+            assert aged.fs(server, "health --wait 50s").count(f"an older release runs on server {REFILLED}.") == 1
         header, *rows = (line.split() for line in aged.fs(REFILLED, "status").splitlines()[:4])
         assert header[-3:] == ["release", "free_disk", "free_memory"]
         assert [row[-3] for row in rows] == [__version__, __version__, "0.12.0"]
