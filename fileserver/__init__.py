@@ -4,4 +4,4 @@ Imports point one way: ``bin -> fileserver -> raftnode -> statemachine``; ``test
 walks them. ARCHITECTURE.md says which module does what.
 """
 
-__version__ = "0.13.0"
+__version__ = "0.14.0.dev0"

@@ -34,6 +34,7 @@ RELEASES = {
     "0.10.0": "b85f97e3",
     "0.11.0": "590a3955",
     "0.12.0": "896f3bec",
+    "0.13.0": "f8fb5c65",
 }
 """The commit of each."""
 RELEASE_0_8_WITH_FIXES = "1fe8183e"
@@ -187,6 +188,12 @@ def release_0_11(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_12(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.12.0, which has the cluster version of 0.11.0."""
     return _checkout_of(RELEASES["0.12.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_13(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.13.0, which has cluster version 11."""
+    return _checkout_of(RELEASES["0.13.0"], tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

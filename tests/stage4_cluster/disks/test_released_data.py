@@ -17,7 +17,7 @@ from fileserver.client import Client, ClientError, DeniedError, UnknownPastError
 from fileserver.client.access.users import is_current_secret
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run
-from fileserver.model.commands import Command, Proposal, SetLegalHold, SetObjectLock, SetRetention
+from fileserver.model.commands import Command, Proposal, SetLegalHold, SetObjectLock, SetRetention, SetWebhook
 from fileserver.model.keeping.kept import RetentionMode
 from fileserver.model.queries import ListCopyRecords, ListRules
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
@@ -34,6 +34,7 @@ from tests.support.clusters import (
     run_program,
 )
 from tests.support.dates import date_of_upgrade
+from tests.support.disks.blobs import blobs_of
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import change, connected
 from tests.support.public_clients import NAME, PublicCa
@@ -44,7 +45,7 @@ pytestmark = [pytest.mark.in_every_sample, pytest.mark.spread]
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
 BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
 BUILDS_OF_0_9 = ["release_0_9", "main_after_0_9"]
-SINCE_0_9 = [*BUILDS_OF_0_9, "release_0_10", "release_0_11", "release_0_12"]
+SINCE_0_9 = [*BUILDS_OF_0_9, "release_0_10", "release_0_11", "release_0_12", "release_0_13"]
 SINCE_0_8 = [*BUILDS_OF_0_8, *SINCE_0_9]
 with_and_without_the_open_version = pytest.mark.parametrize(
     "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
@@ -623,3 +624,49 @@ async def test_the_names_restriction_and_purges_of_an_earlier_release_open(
             assert sorted(domain["name"] for domain in status["domains"]) == names
             assert status["members_restricted"]
             assert client.read("overwritten").content == b"harmless"
+
+
+@pytest.mark.slow
+@with_and_without_the_open_version
+@pytest.mark.parametrize("is_in_snapshot", [False, True], ids=["in the log", "in a snapshot"])
+async def test_the_webhooks_sealed_small_files_and_modes_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release_0_13: Path, variables: dict[str, str], tmp_path: Path, is_in_snapshot: bool
+) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=300_000, content_memory_bytes=0)
+    cluster.checkout = release_0_13
+    await cluster.start()
+    address = f"127.0.0.1:{cluster.port(1)}"
+    small = b"x" + noise(1, 2000)
+
+    async def is_sealed() -> bool:
+        client.append("growing", b"x")  # Otherwise a sweep waits for ten seconds.
+        return bool(blobs_of(cluster, 1))
+
+    with Client(address) as client:
+        client.write("b/small", small)
+        await eventually("the small file is sealed", is_sealed, poll=0.2)
+        client.write("private", b"first", attributes={"mode": "0100600"})
+        position = client.write("private", b"second")
+        webhook = SetWebhook(b"b/", b"a" * 32, epoch=1, version=position, only_if_missing=True)
+        run(client.session.call(Proposal((webhook,))))
+        snapshots = cluster.log(1).count("snapshot made")
+        while is_in_snapshot and cluster.log(1).count("snapshot made") < snapshots + 2:  # One may have begun already.
+            client.write("filler", noise(2, 50_000))
+    command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
+    await trio.run_process(command, env=program_environment(release_0_13), cwd=tmp_path, capture_stdout=True)
+    await cluster.stop(1)
+    cluster.checkout = ROOT
+    cluster.variables = variables
+    await cluster.start(1)
+
+    restored = make_cluster(1)
+    restored.variables = variables
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    for each, positions in ((cluster, [position]), (restored, [])):  # Backups omit the records of webhooks.
+        with Client(f"127.0.0.1:{each.port(1)}") as client:
+            assert client.read("b/small").content == small
+            assert client.read("private").content == b"second"
+            assert client.info("private").attributes == {"mode": "0100600"}
+            assert [record["version"] for record in client.status().get("webhooks", ())] == positions

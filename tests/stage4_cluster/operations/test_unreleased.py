@@ -37,7 +37,7 @@ def test_a_temporary_cluster_follows_the_environment(monkeypatch, value, expecte
 
 
 @needs_open_version
-async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, previous_release):
+async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, release_0_13):
     cluster = make_cluster(1, snapshot_log_bytes=300_000, **QUICK_ELECTIONS)
     folders = ("in-snapshot/", "in-log/")
     await cluster.start()
@@ -47,7 +47,7 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, pre
             client.write("filler", noise(2, 50_000))
         use_kept_versions(client, "in-log/")
         expected = [kept_versions_in(client, folder) for folder in folders]
-    for checkout in (previous_release, ROOT):
+    for checkout in (release_0_13, ROOT):
         await cluster.stop(1)
         cluster.checkout = checkout
         await cluster.start(1)
@@ -57,20 +57,21 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, pre
 
 
 @needs_open_version
+@pytest.mark.parametrize("release", ["previous_release", "release_0_13"])
 @pytest.mark.parametrize(("variables", "expected"), [({}, RELEASED_VERSION), (OPT_IN, SUPPORTED_VERSION)])
-async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, previous_release, variables, expected):
+async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, request, release, variables, expected):
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = previous_release
+    cluster.checkout = request.getfixturevalue(release)
     await cluster.start()
     cluster.checkout = ROOT
     cluster.variables = variables
     await restart_under_load(cluster, expected)
 
 
-async def test_a_rolling_downgrade_within_a_cluster_version_loses_nothing(make_cluster, previous_release):
+async def test_a_rolling_downgrade_within_a_cluster_version_loses_nothing(make_cluster, release_0_13):
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
     await cluster.start()
-    cluster.checkout = previous_release
+    cluster.checkout = release_0_13
     await restart_under_load(cluster, RELEASED_VERSION)
 
 
