@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.backup.batches import naming
 from fileserver.backup.standby.reading import Inventory, Side
@@ -17,12 +17,23 @@ ABSENT: Final = File(version=0, deadline_us=0, size=0, content=b"")
 """Stands for an original that doesn't exist. No real file has version 0."""
 EXPIRED: Final = File(version=0, deadline_us=1, size=0, content=b"")
 """Like `ABSENT`, but the copy has to go even if nothing is deleted."""
-EARLY_US_MAX: Final = 1_500_000
-LATE_US_MAX: Final = 2_500_000
-"""How long after its original a copy may seem to expire. Times to live are rounded up at each step."""
-CHECK_MARGIN_US: Final = 2 * MICROSECONDS
-"""What ``--check`` tolerates beyond a pass. Its listings round both TTLs anew, so it may see more than the pass did."""
 TARGET: Final = "--to (see QUINTET_TO_USER and QUINTET_TO_TOKEN)"
+
+
+class Tolerance(NamedTuple):
+    """How long before and after its original a copy may seem to expire. Times to live are rounded up at each step."""
+
+    early_us: int
+    late_us: int
+    allows_much_sooner: bool = False
+    """Whether a copy that is nearly due may have only two thirds of its original's time left, or less."""
+
+
+SENDING_TOLERANCE: Final = Tolerance(1_500_000, 2_500_000)
+PASS_TOLERANCE: Final = Tolerance(1_500_000, 5_000_000)
+"""A pass sees three roundings, and the time for sending."""
+CHECK_TOLERANCE: Final = Tolerance(3_500_000, 7_000_000, allows_much_sooner=True)
+"""``--check`` must accept whatever a pass has accepted, until it expires. Its listings round both TTLs anew."""
 
 
 class WrongSource(Exception):
@@ -52,26 +63,24 @@ def _mtime_us(attribute: str) -> int:
     return (parse_mtime(attribute) or 0) // 1000
 
 
-def expires_alike(original: File, copy: File, now_us: int, late_us: int = LATE_US_MAX, margin_us: int = 0) -> bool:
-    """Return whether two files expire at about the same time.
-
-    A copy that is nearly due mustn't be the first, unless there is a margin: any early copy gets there in the end.
-    """
+def expires_alike(original: File, copy: File, now_us: int, tolerance: Tolerance = SENDING_TOLERANCE) -> bool:
+    """Return whether two files expire at about the same time."""
     if not (original.deadline_us and copy.deadline_us):
         return original.deadline_us == copy.deadline_us
-    expires_much_sooner = not margin_us and original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
-    delay_us = copy.deadline_us - original.deadline_us
-    return -EARLY_US_MAX - margin_us <= delay_us <= late_us + margin_us and not expires_much_sooner
+    expires_much_sooner = original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
+    if expires_much_sooner and not tolerance.allows_much_sooner:
+        return False
+    return -tolerance.early_us <= copy.deadline_us - original.deadline_us <= tolerance.late_us
 
 
-def is_due(file: File, now_us: int) -> bool:
+def is_due(file: File, now_us: int, tolerance: Tolerance = SENDING_TOLERANCE) -> bool:
     """Return whether a file may expire in one cluster while the other one still has it."""
-    return 0 < file.deadline_us <= now_us + LATE_US_MAX + MICROSECONDS
+    return 0 < file.deadline_us <= now_us + tolerance.late_us + MICROSECONDS
 
 
-def is_transient(file: File, now_us: int) -> bool:
+def is_transient(file: File, now_us: int, tolerance: Tolerance = SENDING_TOLERANCE) -> bool:
     """Return whether a file may differ. Locks aren't data, and two clusters never expire a file at the same time."""
-    return is_lock(file) or is_due(file, now_us)
+    return is_lock(file) or is_due(file, now_us, tolerance)
 
 
 def is_own_lock(file: File) -> bool:
@@ -182,11 +191,10 @@ class Pair:
         copies: Mapping[Name, File],
         *,
         needs_date: bool = False,
-        margin_us: int = 0,
+        tolerance: Tolerance = PASS_TOLERANCE,
     ) -> dict[Name, File]:
         """Return the originals whose copies differ, and `ABSENT` for the files to delete."""
         now_us = self.source.now_us()
-        late_us = 2 * LATE_US_MAX  # Three roundings, and the time for sending.
         wanted = {}
         for name, original in originals.items():
             copy = copies.get(name)
@@ -195,7 +203,7 @@ class Pair:
                 and original.content == copy.content
                 and flags_of(original.attributes) == flags_of(copy.attributes)
                 and looks_alike(original, copy, needs_date=needs_date)
-                and expires_alike(original, copy, now_us, late_us, margin_us)
+                and expires_alike(original, copy, now_us, tolerance)
             )
             if not is_equal:
                 wanted[name] = original
