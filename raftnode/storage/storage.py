@@ -53,6 +53,8 @@ from raftnode.storage.shortage import Shortage
 from raftnode.storage.snapshots import SnapshotStore
 from statemachine.interface.events import EntryId, HardState, Stretch
 
+LOCK_NAME = "lock"
+
 
 @attrs.define(eq=False)
 class Storage:
@@ -110,7 +112,7 @@ class Storage:
         health = DiskHealth()
         try:
             filesystem.make_directory(directory)
-            lock_handle = filesystem.lock(directory / "lock")
+            lock_handle = filesystem.lock(directory / LOCK_NAME)
         except BlockingIOError as error:
             raise DirectoryInUse(f"{directory} is in use by another server") from error
         except OSError as error:
@@ -260,7 +262,7 @@ class Storage:
 
     def restore_lock_and_clock(self) -> list[Damage]:
         """Create these two files again if they were deleted, and report that. Call this from the thread that saves."""
-        lock = self.directory / "lock"
+        lock = self.directory / LOCK_NAME
         clock = self.directory / CLOCK_NAME
         missing = self._missing((lock, clock))
         found = []

@@ -35,7 +35,7 @@ DIRECTORY_NAME: Final = "content"
 WRITTEN_TOGETHER_MAX: Final = 8
 """Each blob takes one of the few file descriptors that clients can't use up."""
 _TEMPORARY_NAMES: Final = ("next.tmp", *(f"next-{number}.tmp" for number in range(1, WRITTEN_TOGETHER_MAX)))
-_SCRUB_SCHEDULE_NAME: Final = "scrub"
+SCRUB_SCHEDULE_NAME: Final = "scrub"
 
 
 class BlobDirectory:
@@ -237,7 +237,7 @@ class BlobDirectory:
 
     def scrub_schedule(self, period_us: int, runtime: Runtime) -> ScrubSchedule:
         """Return the scrubber's schedule, whose file is beside the directory. This doesn't block."""
-        return ScrubSchedule(self._filesystem, self.path.with_name(_SCRUB_SCHEDULE_NAME), period_us, runtime)
+        return ScrubSchedule(self._filesystem, self.path.with_name(SCRUB_SCHEDULE_NAME), period_us, runtime)
 
 
 def _paths_among(directory: Path, names: list[str], wanted: Iterable[str]) -> list[Path]:

@@ -24,6 +24,7 @@ from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
 from raftnode.storage.findings import Findings, Repair, examine
 from raftnode.storage.log_recovery import Torn
 from raftnode.storage.snapshots import SnapshotStore
+from raftnode.storage.storage import LOCK_NAME
 from statemachine.interface.configuration import Configuration
 
 
@@ -143,7 +144,7 @@ def _find_broken_invariant(store: Store) -> str | None:
 def _lock(filesystem: FileSystem, directory: Path) -> int | None:
     """Keep servers away from the files, unless these can't be written anyway."""
     try:
-        return filesystem.lock(directory / "lock")
+        return filesystem.lock(directory / LOCK_NAME)
     except BlockingIOError as error:
         raise DirectoryInUse(f"a server runs in {directory}") from error
     except OSError:
