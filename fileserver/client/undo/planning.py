@@ -421,15 +421,16 @@ async def _exclusion_test(
 def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope, *, has_rest: bool) -> UnknownPastError:
     texts = unknown_texts(unknown)
     more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
-    remedies = [f"use --since {scope.known_since}, from which on it is known"] if unknown.prefixes else []
+    advice = "get the earlier files from an interrupted undo's archive or a backup"
     if has_rest:
-        remedies.append("use --skip-unknown to undo the rest")
+        advice += ", and use --skip-unknown to undo the rest"
+    if unknown.prefixes:  # A period that begins after the mistake would take back an earlier undo of it instead.
+        version = scope.known_since
+        advice += f"; only if the mistake began at version {version} or later, use --since {version}"
     text = (
         "nothing was changed, because the period isn't completely known: neither a retention rule nor the history has "
-        f"{', '.join(texts[:NAMED_MAX])}{more}; {', or '.join(remedies) or 'get the earlier files from a backup'}"
+        f"{', '.join(texts[:NAMED_MAX])}{more}; {advice}"
     )
-    if unknown.prefixes:
-        text += "; but after an interrupted undo, use its archive, because a later --since would take that undo back"
     error = UnknownPastError(text, scope.known_since, None)
     error.name = _text(name)
     error.unknown = unknown

@@ -305,8 +305,7 @@ def test_a_period_from_before_the_rule_is_answered_with_a_later_one(files, top, 
     files.keep(top)
     files.write(f"{top}a", "bad")
     refusal = undo("--since", since).stderr
-    assert b"after an interrupted undo, use its archive" in refusal
-    later = re.search(rb"use --since (\d+)", refusal)[1]
+    later = re.search(rb"only if the mistake began at version (\d+) or later, use --since \1", refusal)[1]
     assert undo("--since", later.decode()).returncode == 0
     assert contents(files, top) == {"a": b"first"}
 

@@ -186,7 +186,9 @@ def _in_the_way(job: Undo, inverses: list[dict[str, str]]) -> Problem:
 def _unknown_past(error: UnknownPastError) -> Problem:
     texts = unknown_texts(error.unknown)
     # A smaller folder would be bad advice: with only the target of a move, the undo would delete the only copies.
-    advice = "choose a later period, or leave such files alone with skip_unknown=true"
+    advice = "leave such files alone with skip_unknown=true"
+    if error.unknown.prefixes:
+        advice += f"; only if the mistake began at version {error.version} or later, use since={error.version}"
     why = (
         "nothing was changed, because neither a retention rule nor the history has the earlier state of "
         f"{texts[0]}{_others(len(texts))}; {advice}"
