@@ -39,11 +39,15 @@ _SCRIPT_START: Final = """\
 [ $# -gt 0 ] || set -- quintet-fs
 here=$(dirname "$0")
 failures=0
+missing_again=0
 
 bring_back() {
     name=$1 file=$here/$2 version=$3 expiry=$4
     shift 4
-    grep -Fxqs -e "$name" "$here/done" && return
+    if was_back; then
+        report_unless_still_back "$@"
+        return
+    fi
     error=$("$@" cas --empty "$expiry" --file "$file" -- "$name" "$version" 2>&1 </dev/null)
     status=$?
     if [ $status -eq 0 ]; then
@@ -60,21 +64,59 @@ bring_back() {
 leave_alone() {
     name=$1 file=$here/$2 version=$3 error=$4
     shift 4
-    grep -Fxqs -e "$name" "$here/done" && return
-    report_unless_back "$@"
+    if was_back; then
+        report_unless_still_back "$@"
+    else
+        report_unless_back "$@"
+    fi
+}
+
+was_back() {
+    grep -Fxqs -e "$name" "$here/done"
+}
+
+# Sets $state to same, different, missing or unreadable.
+compare() {
+    failure=$("$@" read -- "$name" 2>&1 >"$here/current" </dev/null)
+    status=$?
+    if [ $status -eq 0 ]; then
+        cmp -s "$here/current" "$file" && state=same || state=different
+    elif [ $status -eq 1 ]; then
+        state=missing
+    elif [ $status -le 3 ]; then
+        state=unreadable
+    else
+        printf '%s\\n' "$failure" >&2
+        exit $status
+    fi
 }
 
 report_unless_back() {
-    if "$@" read -- "$name" >"$here/current" 2>/dev/null </dev/null; then
-        cmp -s "$here/current" "$file" && return
-        [ "$version" = 0 ] && error="somebody has created it again"
-    fi
+    compare "$@"
+    [ $state = same ] && return
+    [ $state = different ] && [ "$version" = 0 ] && error="somebody has created it again"
+    report
+}
+
+# The later change may be somebody's work, but it may also be an undo that has taken this one back by mistake.
+report_unless_still_back() {
+    compare "$@"
+    [ $state = same ] && return
+    error="it was back, but is $state now"
+    [ $state = missing ] && [ "$version" = 0 ] && missing_again=$((missing_again + 1))
+    report
+}
+
+report() {
     printf 'left %s alone; its earlier content is in %s\\n    %s\\n' "$name" "$file" "$error" >&2
     failures=$((failures + 1))
 }
 
 """
 _SCRIPT_END: Final = """
+if [ $missing_again -gt 0 ]; then
+    printf 'if the missing files were deleted by mistake, remove %s, and run this command again\\n' "$here/done" >&2
+fi
 if [ $failures -gt 0 ]; then
     echo "files that aren't back: $failures" >&2
     exit 5
@@ -172,7 +214,7 @@ class Archive:
         _try_to_flush(self._directory.parent)
 
     def note_done(self, names: Sequence[Name]) -> None:
-        """Tell the script to skip files that the undo has changed. Without this note, it would compare them."""
+        """Tell the script which files the undo has changed, so that it doesn't take back their later deletion."""
         with suppress(OSError), (self._directory / "done").open("ab") as done:
             done.writelines(_argument_for(name) + b"\n" for name in names)
 

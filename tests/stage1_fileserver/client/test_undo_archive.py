@@ -1,6 +1,8 @@
 """An undo of more than the history holds leaves an archive if it is interrupted, and its advice recovers the files."""
 
+import random
 import re
+import socket
 import stat
 import subprocess
 import tarfile
@@ -9,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.client import BadRequestError, Client, GoneError, LockLostError, OutcomeUnknownError
+from fileserver.client import BadRequestError, Client, GoneError, LockLostError, OutcomeUnknownError, UnknownPastError
 from fileserver.client.undo import applying
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.archive import entries_for
 from fileserver.model.names import name_of
+from tests.support import effort
 from tests.support.programs import invoke
 from tests.support.without_raft import server_without_raft
 
@@ -124,7 +127,7 @@ def test_the_advice_recovers_all_files_except_those_changed_meanwhile(server, cl
     client.write("top/5", "somebody's work")
     client.delete("top/0")  # The undo has brought this one back.
     recovery = follow(stopped.stderr.decode())
-    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/5"])
+    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/0", b"top/5"])
     expected = FILES | {"top/5": b"somebody's work", "top/replaced": b"good", "top/session": b"token"}
     del expected["top/0"]
     assert contents(client) == expected
@@ -178,8 +181,69 @@ def test_repeating_the_advice_does_not_take_back_a_later_deletion(client, monkey
     advice = interrupt(client, monkeypatch, delete_by_mistake(client))
     assert follow(advice).returncode == 0
     client.delete("top/5")
-    assert follow(advice).returncode == 0
+    recovery = follow(advice)
+    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/5"])
     assert not client.exists("top/5")
+
+
+def test_the_files_come_back_although_a_later_period_has_taken_back_the_interrupted_undo(server, client):
+    since = delete_by_mistake(client)
+    set_quota(server, 17_000)
+    with pytest.raises(OutcomeUnknownError) as raised:
+        client.undo("top/", since)
+    advice = str(raised.value)
+    set_quota(server, 1_000_000)
+    with pytest.raises(UnknownPastError, match="interrupted undo's archive"):
+        client.undo("top/", since)
+    client.undo("top/", client.stat("top/3").version, allow_loss=True)
+    assert "top/3" not in contents(client)
+    recovery = follow(advice)
+    assert (recovery.returncode, b"you can delete" in recovery.stderr) == (5, False)
+    Path(re.search(r"remove (.*), and run this command again", recovery.stderr.decode())[1]).unlink()
+    assert (follow(advice).returncode, contents(client)) == (0, FILES)
+
+
+def test_the_script_stops_if_it_cannot_check_the_files(client, monkeypatch):
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client))
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        options = f"--servers=127.0.0.1:{refusing.getsockname()[1]} --timeout=0.2"
+        recovery = follow(re.sub(r"--servers \S+", options, advice))
+    assert (recovery.returncode, b"alone" in recovery.stderr) == (4, False)
+
+
+@pytest.mark.parametrize("seed", effort.first(3, range(12)))
+def test_after_any_interruption_each_file_is_either_back_or_named(client, monkeypatch, seed):
+    rng = random.Random(seed)
+    earlier = {f"top/{number}": rng.randbytes(rng.randint(3500, 5000)) for number in range(6)}
+    modes = {path: rng.choice(["100644", "100644", "100600", "120777"]) for path in earlier}
+    since = max(client.write(path, earlier[path], attributes={"mode": modes[path]}) for path in earlier) + 1
+    client.delete_all("top/")
+    for path in rng.sample([*earlier], rng.randint(0, 2)):
+        client.write(path, "bad", attributes={"mode": rng.choice(["100644", "100600"])})
+    with monkeypatch.context() as failures:
+        fail_after(failures, rng.randint(1, 3), OutcomeUnknownError())
+        with pytest.raises(OutcomeUnknownError) as raised:
+            client.undo("top/", since, allow_loss=True)
+    if rng.random() < 0.5:
+        client.undo("top/", client.status()["version"], allow_loss=True)
+    deleted = rng.sample([*contents(client)], min(len(contents(client)), rng.randint(0, 1)))
+    for path in deleted:
+        client.delete(path)
+    work = dict.fromkeys(rng.sample([*earlier], rng.randint(0, 2)), b"somebody's work")
+    for path, content in work.items():
+        client.write(path, content)
+
+    recovery = follow(str(raised.value))
+
+    now = contents(client)
+    named = dict(re.findall(r"left (\S+) alone; its earlier content is in (.*)", recovery.stderr.decode()))
+    not_back = {path: content for path, content in earlier.items() if now.get(path) != content}
+    assert {path: Path(entry).read_bytes() for path, entry in named.items()} == not_back
+    assert recovery.returncode == (5 if not_back else 0)
+    assert work.items() <= now.items()
+    for path in earlier.keys() - not_back.keys():
+        assert modes[path] == "100644" or dict(client.info(path).attributes)["mode"] == modes[path]
 
 
 def test_a_private_file_does_not_come_back_readable_by_all(server, client, temporary, monkeypatch):
