@@ -342,6 +342,7 @@ def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
     copy of a deleted one, so it goes only once all of those are back. The same holds for a renamed file.
 
     Folders' markers come back before any file, since a private folder protects its files only through its marker.
+    Changes of only attributes follow: they can make a file private again, and an archive can't make up for them.
     """
     groups: dict[Name, list[Reversal]] = {}
     for each in sorted(reversals, key=lambda each: (each.since, each.name)):
@@ -356,7 +357,7 @@ def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
         renamed = [key for key in TopologicalSorter(sources).static_order() if key in sources]
     others = [files for key, files in groups.items() if key not in sources]
     returning = [files for files in others if any(each.earlier for each in files)]
-    returning.sort(key=lambda files: not files[0].name.endswith(b"/"))
+    returning.sort(key=lambda files: (not files[0].name.endswith(b"/"), not files[0].attribute_changes))
     created = [files for files in others if not any(each.earlier for each in files)]
     renamed_groups = [groups[key] for key in renamed]
     return returning + renamed_groups + created
