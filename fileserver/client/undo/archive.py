@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO, Final, TypeAlias
 
 from fileserver.model.attributes.metadata import PERMISSIONS, mode_in, parse_mtime
-from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.names import path_of
 from raftnode import portable
@@ -38,90 +38,99 @@ _SCRIPT_START: Final = """\
 # The arguments are the command that reaches the cluster, such as: quintet-fs --servers HOST
 [ $# -gt 0 ] || set -- quintet-fs
 here=$(dirname "$0")
+touch "$here/done" "$here/current" || exit 5
+back_before=$(grep -c '' "$here/done")
 failures=0
 missing_again=0
 
+# A file has advice if cas can't write it: without its mode, it would be readable by all, or a link would be text.
 bring_back() {
-    name=$1 file=$here/$2 version=$3 expiry=$4
-    shift 4
-    if was_back; then
-        report_unless_still_back "$@"
-        return
+    name=$1 file=$here/$2 version=$3 expiry=$4 modes=$5 advice=$6
+    shift 6
+    was_back && return
+    error=$advice
+    if [ -z "$advice" ]; then
+        error=$("$@" cas --empty "$expiry" --file "$file" -- "$name" "$version" 2>&1 </dev/null)
+        case $? in
+            0) note_back; return ;;
+            1 | 2 | 3) ;;
+            *) stop "$error" ;;
+        esac
     fi
-    error=$("$@" cas --empty "$expiry" --file "$file" -- "$name" "$version" 2>&1 </dev/null)
-    status=$?
-    if [ $status -eq 0 ]; then
-        printf '%s\\n' "$name" >>"$here/done"
-        return
-    elif [ $status -gt 3 ]; then
-        printf '%s\\n' "$error" >&2
-        exit $status
-    fi
-    report_unless_back "$@"
+    compare "$@"
+    case $state,$version in
+        same,*) note_back; return ;;
+        different,0) error="somebody has created it again" ;;
+    esac
+    report "$error"
+    case $name in
+        */) [ -z "$advice" ] || stop "its files would be readable by all, so bring it back and run this again" ;;
+    esac
 }
 
-# cas can't set a mode, so mounts and downloads would let everybody read a private file, and show a link as text.
-leave_alone() {
-    name=$1 file=$here/$2 version=$3 error=$4
-    shift 4
-    if was_back; then
-        report_unless_still_back "$@"
-    else
-        report_unless_back "$@"
-    fi
+# A later change may be somebody's work, but it may also be an undo that has taken this one back by mistake.
+check() {
+    name=$1 file=$here/$2 version=$3 expiry=$4 modes=$5
+    shift 6
+    was_back || return
+    compare "$@"
+    case $state,$version,$expiry in
+        same,*) ;;
+        missing,*,--expires=*) report "it was back, but has expired or been deleted" ;;
+        missing,0,*) report "it was back, but has been deleted"; missing_again=$((missing_again + 1)) ;;
+        *) report "it was back, but is $state now" ;;
+    esac
 }
 
 was_back() {
-    grep -Fxqs -e "$name" "$here/done"
+    head -n "$back_before" "$here/done" 2>/dev/null | grep -Fxq -e "$name"
 }
 
-# Sets $state to same, different, missing or unreadable.
+note_back() {
+    printf '%s\\n' "$name" >>"$here/done"
+}
+
 compare() {
     failure=$("$@" read -- "$name" 2>&1 >"$here/current" </dev/null)
-    status=$?
-    if [ $status -eq 0 ]; then
-        cmp -s "$here/current" "$file" && state=same || state=different
-    elif [ $status -eq 1 ]; then
-        state=missing
-    elif [ $status -le 3 ]; then
-        state=unreadable
-    else
-        printf '%s\\n' "$failure" >&2
-        exit $status
+    case $? in
+        0) cmp -s "$here/current" "$file" && state=same || state=different ;;
+        1) state=missing ;;
+        2 | 3) state=unreadable ;;
+        *) stop "can't compare $name with $file: $failure" ;;
+    esac
+    if [ $state = same ] && [ -n "$modes" ]; then
+        "$@" info --json -- "$name" </dev/null | grep -Eq '"mode": *"('"$modes"')"' || state=different
     fi
 }
 
-report_unless_back() {
-    compare "$@"
-    [ $state = same ] && return
-    [ $state = different ] && [ "$version" = 0 ] && error="somebody has created it again"
-    report
-}
-
-# The later change may be somebody's work, but it may also be an undo that has taken this one back by mistake.
-report_unless_still_back() {
-    compare "$@"
-    [ $state = same ] && return
-    error="it was back, but is $state now"
-    [ $state = missing ] && [ "$version" = 0 ] && missing_again=$((missing_again + 1))
-    report
-}
-
 report() {
-    printf 'left %s alone; its earlier content is in %s\\n    %s\\n' "$name" "$file" "$error" >&2
+    printf 'left %s alone; its earlier content is in %s\\n    %s\\n' "$name" "$file" "$1" >&2
     failures=$((failures + 1))
 }
 
-"""
-_SCRIPT_END: Final = """
-if [ $missing_again -gt 0 ]; then
-    printf 'if the missing files were deleted by mistake, remove %s, and run this command again\\n' "$here/done" >&2
-fi
-if [ $failures -gt 0 ]; then
-    echo "files that aren't back: $failures" >&2
+stop() {
+    printf '%s\\n' "$1" >&2
     exit 5
+}
+
+each_file() {
+"""
+_SCRIPT_END: Final = """\
+}
+
+echo "writing the remaining files, one by one" >&2
+step=bring_back
+each_file "$@"
+echo "checking the $back_before files that were already back" >&2
+step=check
+each_file "$@"
+
+if [ $missing_again -gt 0 ]; then
+    printf 'if the files were deleted by mistake, remove %s, and run this command again\\n' "$here/done" >&2
 fi
-printf 'the files are back, so you can delete %s\\n' "$here" >&2
+[ $failures -eq 0 ] || stop "files that aren't back: $failures"
+printf 'the files have their earlier content, so you can delete %s\\n' "$here" >&2
+echo "their attributes weren't restored, and files that the mistake has created may remain" >&2
 """
 
 
@@ -243,23 +252,34 @@ def _try_to_flush(directory: Path) -> None:
 def _call_for(reversal: Reversal, entry: str, saved: File | None, present: File | None) -> str:
     """Return the script's line for a file. Like the undo, it only replaces the version that the plan has judged."""
     name = _argument_for(reversal.name).decode("utf-8", "surrogateescape")
-    if advice := _advice_instead_of_cas(reversal.name, saved, present):
-        return f'leave_alone {shlex.join([name, entry, str(reversal.current), advice])} "$@"\n'
     expiry = f"--expires={reversal.ttl_seconds}" if reversal.ttl_seconds else "--keep-expiry"
-    return f'bring_back {shlex.join([name, entry, str(reversal.current), expiry])} "$@"\n'
+    advice = _advice_instead_of_cas(reversal.name, saved, present)
+    modes = _accepted_modes(reversal.name, saved) if advice and saved else ""
+    if advice and reversal.ttl_seconds:
+        advice += f"; then set its TTL of {reversal.ttl_seconds} seconds with touch"
+    return f'    $step {shlex.join([name, entry, str(reversal.current), expiry, modes, advice])} "$@"\n'
 
 
 def _advice_instead_of_cas(name: Name, saved: File | None, present: File | None) -> str:
     """Say how to bring back a file whose mode is essential; empty for others. ``cas`` keeps the present mode."""
     mode = _mode_of(name, saved)
-    if stat.S_ISLNK(mode):
-        return "it was a symbolic link to the path in that file, so create it again"
+    if stat.S_ISLNK(mode):  # Named by itself, the link would be followed.
+        return (
+            "it was a symbolic link to the path in that file, so create the link in an empty directory, and put that "
+            "directory's contents into the link's folder"
+        )
     if mode & stat.S_IROTH or not _mode_of(name, present) & stat.S_IROTH:
         return ""
     if stat.S_ISDIR(mode):
         return f"it was a private folder, so put an empty directory with mode {stat.S_IMODE(mode):o} there"
     advice = "it was private, so upload it with put, which keeps its mode"
     return advice if present is None else f"{advice}, unless log shows that somebody has written it since"
+
+
+def _accepted_modes(name: Name, saved: File) -> str:
+    """Return a regular expression for the mode of a link or a private file, as the undo or ``put`` writes it."""
+    by_put = "0120[0-7]{3}" if stat.S_ISLNK(_mode_of(name, saved)) else "0[0-7]*[0-3]"
+    return f"{by_put}|{dict(saved.attributes).get(MODE_ATTRIBUTE, '')}"
 
 
 def _mode_of(name: Name, file: File | None) -> int:

@@ -57,6 +57,10 @@ def contents(client):
     return {each.path: each.content for each in client.read_all("top/")}
 
 
+def mode_of(client, path):
+    return dict(client.info(path).attributes).get("mode", "").lstrip("0")
+
+
 def set_quota(server, size_bytes):
     assert invoke("fs", "--servers", server.servers[0], "quota", "top/", "--bytes", size_bytes).returncode == 0
 
@@ -127,7 +131,7 @@ def test_the_advice_recovers_all_files_except_those_changed_meanwhile(server, cl
     client.write("top/5", "somebody's work")
     client.delete("top/0")  # The undo has brought this one back.
     recovery = follow(stopped.stderr.decode())
-    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/0", b"top/5"])
+    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/5", b"top/0"])
     expected = FILES | {"top/5": b"somebody's work", "top/replaced": b"good", "top/session": b"token"}
     del expected["top/0"]
     assert contents(client) == expected
@@ -177,13 +181,22 @@ def test_a_name_cannot_send_control_characters_to_the_terminal(client, monkeypat
     assert (recovery.returncode, b"\x1b" in recovery.stderr) == (5, False)
 
 
-def test_repeating_the_advice_does_not_take_back_a_later_deletion(client, monkeypatch):
+@pytest.mark.parametrize("name", ["top/2", "top/5"], ids=["found-back", "written"])
+def test_repeating_the_advice_does_not_take_back_a_later_deletion(client, monkeypatch, name):
     advice = interrupt(client, monkeypatch, delete_by_mistake(client))
     assert follow(advice).returncode == 0
-    client.delete("top/5")
+    client.delete(name)
     recovery = follow(advice)
-    assert (recovery.returncode, re.findall(rb"left (\S+) alone", recovery.stderr)) == (5, [b"top/5"])
-    assert not client.exists("top/5")
+    assert (recovery.returncode, re.findall(r"left (\S+) alone", recovery.stderr.decode())) == (5, [name])
+    assert not client.exists(name)
+
+
+def test_the_script_does_not_advise_reviving_a_file_that_may_have_expired(client, monkeypatch):
+    client.write("top/-session", "token", expires_in_seconds=1000)
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client))
+    client.delete("top/-session")
+    recovery = follow(advice)
+    assert (recovery.returncode, b"has expired" in recovery.stderr, b"/done" in recovery.stderr) == (5, True, False)
 
 
 def test_the_files_come_back_although_a_later_period_has_taken_back_the_interrupted_undo(server, client):
@@ -209,41 +222,51 @@ def test_the_script_stops_if_it_cannot_check_the_files(client, monkeypatch):
         refusing.bind(("127.0.0.1", 0))
         options = f"--servers=127.0.0.1:{refusing.getsockname()[1]} --timeout=0.2"
         recovery = follow(re.sub(r"--servers \S+", options, advice))
-    assert (recovery.returncode, b"alone" in recovery.stderr) == (4, False)
+    assert (recovery.returncode, b"alone" in recovery.stderr) == (5, False)
 
 
 @pytest.mark.parametrize("seed", effort.first(3, range(12)))
 def test_after_any_interruption_each_file_is_either_back_or_named(client, monkeypatch, seed):
     rng = random.Random(seed)
-    earlier = {f"top/{number}": rng.randbytes(rng.randint(3500, 5000)) for number in range(6)}
-    modes = {path: rng.choice(["100644", "100644", "100600", "120777"]) for path in earlier}
+    earlier = {f"top/{number}": rng.randbytes(rng.randint(3500, 5000)) for number in range(7)}
+    modes = {path: rng.choice(["100644", "100600", "100600", "120777"]) for path in earlier}
     since = max(client.write(path, earlier[path], attributes={"mode": modes[path]}) for path in earlier) + 1
-    client.delete_all("top/")
-    for path in rng.sample([*earlier], rng.randint(0, 2)):
-        client.write(path, "bad", attributes={"mode": rng.choice(["100644", "100600"])})
+    special = [path for path in earlier if modes[path] != "100644"]
+    opened = rng.sample(special, len(special) // 3)
+    for path in rng.sample([*earlier], len(earlier)):
+        if path in opened:
+            client.write(path, earlier[path], attributes={"mode": "100644"})
+        elif rng.random() < 0.5:
+            client.delete(path)
+        else:
+            client.write(path, "bad", attributes={"mode": rng.choice(["100644", "100644", "100600"])})
     with monkeypatch.context() as failures:
         fail_after(failures, rng.randint(1, 3), OutcomeUnknownError())
         with pytest.raises(OutcomeUnknownError) as raised:
             client.undo("top/", since, allow_loss=True)
     if rng.random() < 0.5:
         client.undo("top/", client.status()["version"], allow_loss=True)
-    deleted = rng.sample([*contents(client)], min(len(contents(client)), rng.randint(0, 1)))
-    for path in deleted:
-        client.delete(path)
-    work = dict.fromkeys(rng.sample([*earlier], rng.randint(0, 2)), b"somebody's work")
-    for path, content in work.items():
-        client.write(path, content)
+    work = {}
+    back = []
+    for _ in range(2):
+        for path in rng.sample(back, len(back) // 2):
+            work[path] = None
+            client.delete(path)
+        for path in rng.sample([*earlier], rng.randint(0, 1)):
+            work[path] = b"somebody's work"
+            client.write(path, work[path])
 
-    recovery = follow(str(raised.value))
+        recovery = follow(str(raised.value))
 
-    now = contents(client)
-    named = dict(re.findall(r"left (\S+) alone; its earlier content is in (.*)", recovery.stderr.decode()))
-    not_back = {path: content for path, content in earlier.items() if now.get(path) != content}
-    assert {path: Path(entry).read_bytes() for path, entry in named.items()} == not_back
-    assert recovery.returncode == (5 if not_back else 0)
-    assert work.items() <= now.items()
-    for path in earlier.keys() - not_back.keys():
-        assert modes[path] == "100644" or dict(client.info(path).attributes)["mode"] == modes[path]
+        now = contents(client)
+        named = dict(re.findall(r"left (\S+) alone; its earlier content is in (.*)", recovery.stderr.decode()))
+        same = [path for path in earlier if now.get(path) == earlier[path]]
+        back = [path for path in same if path not in special or mode_of(client, path) == modes[path]]
+        not_back = {path: content for path, content in earlier.items() if path not in back}
+        assert {path: Path(entry).read_bytes() for path, entry in named.items()} == not_back
+        assert recovery.returncode == (5 if not_back else 0)
+        assert {path: now.get(path) for path in work} == work
+        assert {*same} <= {*back, *opened}
 
 
 def test_a_private_file_does_not_come_back_readable_by_all(server, client, temporary, monkeypatch):
@@ -280,17 +303,62 @@ def test_the_script_does_not_advise_overwriting_a_new_file(client, monkeypatch):
     assert (recovery.returncode, b"with put" in recovery.stderr) == (5, False)
 
 
-def test_a_link_does_not_come_back_as_a_regular_file(client, monkeypatch):
+def test_a_link_comes_back_as_a_link_by_the_advice(server, client, monkeypatch, tmp_path):
     client.write("top/z/link", "../0", attributes={"mode": "120777"})
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client))
+    recovery = follow(advice)
+    assert (recovery.returncode, b"link in an empty directory" in recovery.stderr, contents(client)) == (5, True, FILES)
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "empty/link").symlink_to("../0")
+    assert invoke("fs", "--servers", server.servers[0], "put", f"{tmp_path}/empty/", "top/z/").returncode == 0
+    assert (follow(advice).returncode, stat.S_ISLNK(int(mode_of(client, "top/z/link"), 8))) == (0, True)
+
+
+def test_the_advice_for_a_private_file_names_its_ttl(client, monkeypatch):
+    client.write("top/z/token", "secret", attributes={"mode": "100600"}, expires_in_seconds=1000)
     recovery = follow(interrupt(client, monkeypatch, delete_by_mistake(client)))
-    assert (recovery.returncode, b"symbolic link" in recovery.stderr, contents(client)) == (5, True, FILES)
+    assert 900 < int(re.search(rb"TTL of (\d+) seconds with touch", recovery.stderr)[1]) <= 1000
+
+
+def test_a_file_that_had_no_mode_loses_it_before_any_content_comes_back(client, monkeypatch):
+    client.write("top/z/page", "public")
+    since = max(client.write(path, content) for path, content in FILES.items()) + 1
+    for path in FILES:
+        client.delete(path)
+    client.write("top/z/page", "public", attributes={"mode": "100666"})
+    interrupt(client, monkeypatch, since)
+    assert not mode_of(client, "top/z/page")
+
+
+def test_a_file_with_the_earlier_content_is_not_back_until_it_is_private(server, client, temporary, monkeypatch):
+    client.write("top/z/key", "secret", attributes={"mode": "100600"})
+    since = delete_by_mistake(client)
+    client.write("top/z/key", "secret", attributes={"mode": "100644"})
+    fail_after(monkeypatch, 2, OutcomeUnknownError())
+    with pytest.raises(OutcomeUnknownError) as raised:
+        client.undo("top/", since, allow_loss=True)
+    recovery = follow(str(raised.value))
+    assert (recovery.returncode, b"it was private" in recovery.stderr) == (5, True)
+    (extracted,) = temporary.glob("*/files/top/z/key")
+    assert invoke("fs", "--servers", server.servers[0], "put", extracted, "top/z/key").returncode == 0
+    assert (follow(str(raised.value)).returncode, mode_of(client, "top/z/key")) == (0, "100600")
+
+
+def test_the_script_writes_no_file_until_the_private_folders_are_back(server, client, monkeypatch, tmp_path):
+    for folder in "abcde":
+        client.write(f"top/{folder}/", "", attributes={"mode": "40700"})
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client, FILES | {"top/e/notes": b"secret"}))
+    assert (follow(advice).returncode, client.exists("top/e/notes")) == (5, False)
+    (tmp_path / "empty").mkdir(0o700)
+    assert invoke("fs", "--servers", server.servers[0], "put", f"{tmp_path}/empty/", "top/e/").returncode == 0
+    assert (follow(advice).returncode, client.exists("top/e/notes"), mode_of(client, "top/e/")) == (0, True, "40700")
 
 
 def test_a_private_folder_is_back_before_its_files(client, monkeypatch):
     client.write("top/z/", "", attributes={"mode": "40700"})
     files = FILES | {"top/z/notes": b"secret"}
     assert follow(interrupt(client, monkeypatch, delete_by_mistake(client, files))).returncode == 0
-    assert dict(client.info("top/z/").attributes)["mode"] == "40700"
+    assert mode_of(client, "top/z/") == "40700"
 
 
 def test_the_advice_names_the_servers_from_the_environment(server, client, monkeypatch):
