@@ -47,6 +47,9 @@ missing_again=0
 bring_back() {
     name=$1 file=$here/$2 version=$3 expiry=$4 modes=$5 advice=$6
     shift 6
+    case $name in
+        */) [ -z "$advice" ] || { require_private_folder "$@"; return; } ;;
+    esac
     was_back && return
     error=$advice
     if [ -z "$advice" ]; then
@@ -63,9 +66,13 @@ bring_back() {
         different,0) error="somebody has created it again" ;;
     esac
     report "$error"
-    case $name in
-        */) [ -z "$advice" ] || stop "its files would be readable by all, so bring it back and run this again" ;;
-    esac
+}
+
+require_private_folder() {
+    compare "$@"
+    [ $state = same ] && return
+    report "$advice"
+    stop "its files would be readable by all, so bring it back and run this again"
 }
 
 # A later change may be somebody's work, but it may also be an undo that has taken this one back by mistake.
@@ -254,7 +261,7 @@ def _call_for(reversal: Reversal, entry: str, saved: File | None, present: File 
     name = _argument_for(reversal.name).decode("utf-8", "surrogateescape")
     expiry = f"--expires={reversal.ttl_seconds}" if reversal.ttl_seconds else "--keep-expiry"
     advice = _advice_instead_of_cas(reversal.name, saved, present)
-    modes = _accepted_modes(reversal.name, saved) if advice and saved else ""
+    modes = _accepted_modes(reversal.name, saved, present)
     if advice and reversal.ttl_seconds:
         advice += f"; then set its TTL of {reversal.ttl_seconds} seconds with touch"
     return f'    $step {shlex.join([name, entry, str(reversal.current), expiry, modes, advice])} "$@"\n'
@@ -263,10 +270,10 @@ def _call_for(reversal: Reversal, entry: str, saved: File | None, present: File 
 def _advice_instead_of_cas(name: Name, saved: File | None, present: File | None) -> str:
     """Say how to bring back a file whose mode is essential; empty for others. ``cas`` keeps the present mode."""
     mode = _mode_of(name, saved)
-    if stat.S_ISLNK(mode):  # Named by itself, the link would be followed.
+    if stat.S_ISLNK(mode):  # put follows a link that it is given, and uploads the mode of a directory.
         return (
-            "it was a symbolic link to the path in that file, so create the link in an empty directory, and put that "
-            "directory's contents into the link's folder"
+            "it was a symbolic link to the path in that file, so create the link in an empty directory, give that "
+            "directory the mode that info shows for the link's folder, or else 755, and put it into that folder"
         )
     if mode & stat.S_IROTH or not _mode_of(name, present) & stat.S_IROTH:
         return ""
@@ -276,10 +283,17 @@ def _advice_instead_of_cas(name: Name, saved: File | None, present: File | None)
     return advice if present is None else f"{advice}, unless log shows that somebody has written it since"
 
 
-def _accepted_modes(name: Name, saved: File) -> str:
-    """Return a regular expression for the mode of a link or a private file, as the undo or ``put`` writes it."""
-    by_put = "0120[0-7]{3}" if stat.S_ISLNK(_mode_of(name, saved)) else "0[0-7]*[0-3]"
-    return f"{by_put}|{dict(saved.attributes).get(MODE_ATTRIBUTE, '')}"
+def _accepted_modes(name: Name, saved: File | None, present: File | None) -> str:
+    """Return a regular expression for the modes with which a link or a private file is back; empty for other files."""
+    if stat.S_ISLNK(_mode_of(name, saved)):
+        by_put = "0120[0-7]{3}"
+        suitable = [saved]
+    elif not _mode_of(name, saved) & stat.S_IROTH:
+        by_put = "0[0-7]*[0-3]"
+        suitable = [each for each in (saved, present) if not _mode_of(name, each) & stat.S_IROTH]
+    else:
+        return ""
+    return "|".join([by_put, *(dict(each.attributes)[MODE_ATTRIBUTE] for each in suitable if each)])
 
 
 def _mode_of(name: Name, file: File | None) -> int:

@@ -304,14 +304,17 @@ def test_the_script_does_not_advise_overwriting_a_new_file(client, monkeypatch):
 
 
 def test_a_link_comes_back_as_a_link_by_the_advice(server, client, monkeypatch, tmp_path):
+    client.write("top/z/", "", attributes={"mode": "40700"})
     client.write("top/z/link", "../0", attributes={"mode": "120777"})
     advice = interrupt(client, monkeypatch, delete_by_mistake(client))
     recovery = follow(advice)
-    assert (recovery.returncode, b"link in an empty directory" in recovery.stderr, contents(client)) == (5, True, FILES)
-    (tmp_path / "empty").mkdir()
+    assert (recovery.returncode, b"link in an empty directory" in recovery.stderr) == (5, True)
+    assert not client.exists("top/z/link")
+    (tmp_path / "empty").mkdir(stat.S_IMODE(int(mode_of(client, "top/z/"), 8)))
     (tmp_path / "empty/link").symlink_to("../0")
     assert invoke("fs", "--servers", server.servers[0], "put", f"{tmp_path}/empty/", "top/z/").returncode == 0
     assert (follow(advice).returncode, stat.S_ISLNK(int(mode_of(client, "top/z/link"), 8))) == (0, True)
+    assert mode_of(client, "top/z/") == "40700"
 
 
 def test_the_advice_for_a_private_file_names_its_ttl(client, monkeypatch):
@@ -352,6 +355,29 @@ def test_the_script_writes_no_file_until_the_private_folders_are_back(server, cl
     (tmp_path / "empty").mkdir(0o700)
     assert invoke("fs", "--servers", server.servers[0], "put", f"{tmp_path}/empty/", "top/e/").returncode == 0
     assert (follow(advice).returncode, client.exists("top/e/notes"), mode_of(client, "top/e/")) == (0, True, "40700")
+
+
+@pytest.mark.parametrize("mode", [None, "40755"], ids=["deleted", "opened"])
+def test_the_script_writes_no_file_if_a_private_folder_is_no_longer_back(client, monkeypatch, mode):
+    client.write("top/z/", "", attributes={"mode": "40700"})
+    advice = interrupt(client, monkeypatch, delete_by_mistake(client, FILES | {"top/z/notes": b"secret"}))
+    client.delete("top/z/")
+    if mode:
+        client.write("top/z/", "", attributes={"mode": mode})
+    recovery = follow(advice)
+    assert (recovery.returncode, b"mode 700" in recovery.stderr, client.exists("top/z/notes")) == (5, True, False)
+
+
+def test_a_private_file_that_was_back_is_named_once_all_can_read_it(client, monkeypatch):
+    client.write("top/z/key", "secret", attributes={"mode": "100600"})
+    since = delete_by_mistake(client)
+    client.write("top/z/key", "bad", attributes={"mode": "100640"})
+    fail_after(monkeypatch, 2, OutcomeUnknownError())
+    with pytest.raises(OutcomeUnknownError) as raised:
+        client.undo("top/", since, allow_loss=True)
+    assert [follow(str(raised.value)).returncode for _ in range(2)] == [0, 0]
+    client.write("top/z/key", "secret", attributes={"mode": "100644"})
+    assert follow(str(raised.value)).returncode == 5
 
 
 def test_a_private_folder_is_back_before_its_files(client, monkeypatch):
