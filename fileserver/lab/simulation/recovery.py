@@ -139,8 +139,10 @@ class _Recovery:
         bound_us = min(RESTART_US + ELECTIONS * election_us, RECOVERY_US_MAX)
         bound_us = max(bound_us, 2 * election_us)  # However long the timeouts are, the votes may be split once.
         bound_us += self._snapshot_us() + self._entries_us() + self._replay_us() + self._room_us()
-        # A save that began while the disk was slow still takes as long as that.
-        bound_us += max(0, *(server.calls_done_us - begun_us for server in self._servers))
+        # A save that began while the disk was slow still takes as long as that. So does a message that waits for it,
+        # even if its sender has restarted since.
+        ends_us = [self._environment.network.last_departure_us, *(server.calls_done_us for server in self._servers)]
+        bound_us += max(begun_us, *ends_us) - begun_us
         bound_us += self._lengthened_timeout_us()
         self._wait_for_probes(bound_us)
         return self._loop.now_us - begun_us

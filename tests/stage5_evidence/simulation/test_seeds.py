@@ -68,6 +68,13 @@ def test_recycled_segments_are_not_leftovers() -> None:
 
 
 @pytest.mark.slow
+def test_a_server_is_not_blamed_for_a_slow_save_from_before_its_restart() -> None:
+    """A vote leaves four seconds after the faults have ended, and the link delivers in order."""
+    outcome = run(Trial(seed=169, duration_us=60 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
+@pytest.mark.slow
 def test_recycled_segments_that_pile_up_are_leftovers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segments, "SPARES_MAX", 1_000_000)
     monkeypatch.setattr(segments.SpareSegments, "take", lambda _spares, _size_bytes: None)

@@ -66,6 +66,8 @@ class SimulatedNetwork:
         self._rng = rng
         self._deliver = deliver
         self._watcher = watcher
+        self.last_departure_us = 0
+        """When the last message leaves that has been sent. It may wait for a slow disk, and hold up later ones."""
         self._last_arrival_us: dict[tuple[int, int], int] = {}
         self._calm_since_us = 0
         self._hung_up_us: dict[int, int] = {}
@@ -91,6 +93,7 @@ class SimulatedNetwork:
     def send(self, sender: int, receiver: int, message: bytes, leaves_us: int, channel: Channel = Channel.MAIN) -> None:
         """Carry a message that leaves its sender at ``leaves_us``, now or soon."""
         self.sent += 1
+        self.last_departure_us = max(self.last_departure_us, leaves_us)
         link = (sender, receiver)
         link_quality = self.link_quality
         rng = self._rng
