@@ -75,6 +75,13 @@ def test_a_server_is_not_blamed_for_a_slow_save_from_before_its_restart() -> Non
 
 
 @pytest.mark.slow
+def test_the_model_forgets_the_renames_of_an_aborted_transaction() -> None:
+    """A recovery then skips the versions that the transaction would have had, and an undo is checked."""
+    outcome = run(Trial(seed=272, duration_us=60 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
+@pytest.mark.slow
 def test_recycled_segments_that_pile_up_are_leftovers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segments, "SPARES_MAX", 1_000_000)
     monkeypatch.setattr(segments.SpareSegments, "take", lambda _spares, _size_bytes: None)
