@@ -1,12 +1,12 @@
 """Tab completion, in real shells on a terminal."""
 
 import os
-import select
 import shlex
 import shutil
 import socket
 import subprocess
 import sys
+from multiprocessing.connection import wait as wait_readable
 
 import pytest
 
@@ -48,7 +48,7 @@ def type_lines(shell, directory, environment, setup, lines):
         for count, line in enumerate(lines, 1):
             screen.write(f"{line}\n".encode())
             while shown.count(b" was run") < count:
-                assert select.select([screen], [], [], 60)[0], shown
+                assert wait_readable([screen], 60), shown
                 shown += screen.read(65536)
         child.kill()
     return shown.decode()

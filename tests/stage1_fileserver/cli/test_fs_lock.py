@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import os
 import re
-import select
 import signal
 import socket
 import socketserver
@@ -14,6 +13,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from multiprocessing.connection import wait as wait_readable
 from pathlib import Path
 
 import pytest
@@ -190,7 +190,7 @@ def test_the_command_of_a_holder_that_is_cut_off_ends_in_time(alone: Address, tm
         def handle(self) -> None:
             with socket.create_connection((alone.host, alone.port)) as server, suppress(OSError):
                 other = {self.request: server, server: self.request}
-                while data := (ready := select.select([*other], [], [])[0][0]).recv(65536):
+                while data := (ready := wait_readable([*other])[0]).recv(65536):
                     if not is_cut.is_set():
                         other[ready].sendall(data)
 

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import select
 import shlex
 import signal
 import socket
@@ -10,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from multiprocessing.connection import wait as wait_readable
 from pathlib import Path
 
 import attrs
@@ -328,7 +328,7 @@ def test_after_it_was_killed_the_next_start_says_how_to_stop_the_servers(cluster
     finally:
         for end in ends:
             signal.pidfd_send_signal(end, signal.SIGTERM)
-            assert select.select([end], [], [], 60)[0], "it ends"
+            assert wait_readable([end], 60), "it ends"
             os.close(end)
     with started(cluster.directory) as process:
         again = LaunchedCluster(cluster.directory, process)

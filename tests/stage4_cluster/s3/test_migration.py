@@ -2,7 +2,6 @@
 
 import os
 import re
-import select
 import shlex
 import shutil
 import signal
@@ -10,6 +9,7 @@ import subprocess
 import time
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
+from multiprocessing.connection import wait as wait_readable
 
 import attrs
 import boto3
@@ -228,7 +228,7 @@ def test_keys_with_a_leading_slash_are_found_and_repaired(migration):
     options = {"env": migration.environment, "cwd": migration.environment["HOME"]}
     with Process(command, **options, stdout=subprocess.PIPE, start_new_session=True) as trace:
         try:
-            while not select.select([trace.stdout], [], [], 0.1)[0]:
+            while not wait_readable([trace.stdout], 0.1):
                 migration.old.head_object(Bucket="photos", Key="/avatars/1.png")
             assert b"/photos//avatars/1.png" in trace.stdout.readline()
         finally:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
-from select import select
+from multiprocessing.connection import wait as wait_readable
 from socket import create_connection
 from threading import Event
 
@@ -49,7 +49,7 @@ def program(servers: Cluster, server: int, token: str, key: str, stack: ExitStac
             return False
 
     def by_http() -> bool:
-        is_closed_by_gateway = web.sock is not None and select([web.sock], [], [], 0)[0]
+        is_closed_by_gateway = web.sock is not None and wait_readable([web.sock], 0)
         if is_closed_by_gateway:  # On a busy machine, a program can pause for longer than the idle timeout.
             web.close()
         web.request("PUT", "/files/app/web", b"1", {"Authorization": f"Bearer app.{token}"})
