@@ -66,8 +66,9 @@ def allocate(descriptor: int, size_bytes: int, offset: int = 0) -> None:
 
 def open_without_access_time(path: os.PathLike[str], flags: int, permissions: int) -> int:
     """Open a file whose reads cause no writes. Linux would save the inode of each file that is read, once a day."""
-    if sys.platform == "linux":
-        with suppress(PermissionError):  # Only the file's owner may ask for that.
+    # Only a file's owner may ask for that. On a volume that maps owners, Linux would create the file and then refuse.
+    if sys.platform == "linux" and not flags & os.O_CREAT:
+        with suppress(PermissionError):
             return os.open(path, flags | os.O_NOATIME, permissions)
     return os.open(path, flags, permissions)
 

@@ -145,21 +145,26 @@ def test_reading_a_file_writes_no_access_time(system: OsFileSystem, tmp_path: Pa
 
 
 @pytest.mark.linux("O_NOATIME")
-def test_a_file_of_another_user_can_be_read(
-    system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("mode", OpenMode)
+def test_a_file_of_another_user_can_be_opened(
+    system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: OpenMode
 ) -> None:
     real_open = os.open
 
     def open_as_other_user(path: Path, flags: int, permissions: int) -> int:
+        handle = real_open(path, flags, permissions)  # Linux creates the file before it checks the owner.
         if flags & os.O_NOATIME:
+            os.close(handle)
             raise OSError(errno.EPERM, os.strerror(errno.EPERM))
-        return real_open(path, flags, permissions)
+        return handle
 
-    (tmp_path / "file").write_bytes(b"abc")
+    content = b"" if mode is OpenMode.CREATE else b"abc"
+    if content:
+        (tmp_path / "file").write_bytes(content)
     with monkeypatch.context() as patch:
         patch.setattr(os, "open", open_as_other_user)
-        with opened(system, tmp_path / "file") as handle:
-            assert system.read(handle, 3, 0) == b"abc"
+        with opened(system, tmp_path / "file", mode) as handle:
+            assert system.read(handle, 3, 0) == content
 
 
 def test_a_directory_is_created_with_its_parents_and_flushed(
