@@ -18,13 +18,18 @@ from fileserver.host.monitoring.traffic import OTHERS, Traffic, Who
 REPORT_SECONDS: Final = 0.1
 REFUSALS: Final = frozenset(
     (
+        HTTPStatus.BAD_REQUEST,
         HTTPStatus.UNAUTHORIZED,
         HTTPStatus.FORBIDDEN,
+        HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
         HTTPStatus.TOO_MANY_REQUESTS,
+        HTTPStatus.INTERNAL_SERVER_ERROR,
         HTTPStatus.SERVICE_UNAVAILABLE,
+        HTTPStatus.GATEWAY_TIMEOUT,
         HTTPStatus.INSUFFICIENT_STORAGE,
     )
 )
+"""Requests that were refused or failed. A missing file, a conflict or an unmet condition is an ordinary answer."""
 
 
 class Ledger:

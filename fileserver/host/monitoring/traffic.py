@@ -25,6 +25,8 @@ class Who(NamedTuple):
 
 OTHERS: Final = Who("", "", "(others)", "")
 """Stands for the clients that a table had no room for."""
+PROBER: Final = "(probes)"
+"""The name of a client of the gateway, while it sends probes or scrapes the metrics."""
 
 
 def load_of(requests: float, size_bytes: float) -> float:

@@ -53,7 +53,7 @@ from fileserver.store.tables.files.packed.pages import CorruptPage
 
 SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
 NO_USERS: Final = Denied(Reason.NO_USERS)
-_REFUSALS: Final = (Denied, Busy, NotApplied, Invalid)
+_REFUSALS: Final = (Denied, Busy, NotApplied, Invalid, OutcomeUnknown)
 _UNREADABLE: Final = NotApplied(Reason.CONTENT_DAMAGED)
 _EARLIER_TIMEOUT: Final = NotApplied(Reason.EARLIER_TIMEOUT)
 _REQUEST_BYTES: Final = 300
@@ -207,7 +207,7 @@ class Conversation(Generic[RequestT]):
             self._last_reply = self._encode_error(invalid(why)) if parser.in_request else self._reply_to_end_of_input()
         elif (received_bytes := parser.large_content_bytes) is None:
             if parser.discards_large_content and self._service.access.must_sign_in(self):
-                self.end_with(SIGN_IN_FIRST)
+                self._refuse_and_end(SIGN_IN_FIRST)
         elif self.is_shut_out:
             self._screen_machine()
         elif self._service.access.must_sign_in(self) or (
@@ -219,7 +219,7 @@ class Conversation(Generic[RequestT]):
         elif (announced := parser.announced()) and (sink := self._sink_for(*announced)):
             parser.divert(sink)
         elif not self.input.collect(received_bytes):
-            self.end_with(MEMORY_FULL)
+            self._refuse_and_end(MEMORY_FULL)
 
     @property
     def is_shut_out(self) -> bool:
@@ -242,7 +242,7 @@ class Conversation(Generic[RequestT]):
 
         def decide(error: Error | None) -> None:
             if self._unpause() and self.is_shut_out:
-                self.end_with(error or NO_USERS)
+                self._refuse_and_end(error or NO_USERS)
             self.resume()
 
         self._pause()
@@ -270,9 +270,9 @@ class Conversation(Generic[RequestT]):
     def _end_screening(self, deny: Callable[[], None], error: Error | None) -> None:
         if self._unpause():
             if error is not None:
-                self.end_with(error)
+                self._refuse_and_end(error)
             elif self._service.access.must_sign_in(self):
-                self.end_with(SIGN_IN_FIRST)
+                self._refuse_and_end(SIGN_IN_FIRST)
             elif not self._service.access.may_write(self):
                 deny()
         self.resume()
@@ -461,6 +461,7 @@ class Conversation(Generic[RequestT]):
             self._service.store.on_corrupt_page()
         else:
             _log.error("a request has failed because of a bug", exc_info=error, extra={"address": self.address})
+        self.tally.refusals += 1
         self._close_after(self._encode_error(OutcomeUnknown(Reason.BUG)))
 
     # The end
@@ -471,6 +472,12 @@ class Conversation(Generic[RequestT]):
             self._drop_input()
             self._last_reply = self._encode_error(error)
             self.resume()
+
+    def _refuse_and_end(self, error: Error) -> None:
+        """Count the next request as refused, and end the conversation with the error."""
+        self.tally.others += 1
+        self.tally.refusals += 1
+        self.end_with(error)
 
     def end_stalled(self, seconds: float) -> None:
         """End the conversation because the client has sent nothing for ``seconds`` in the middle of a request."""
@@ -488,6 +495,7 @@ class Conversation(Generic[RequestT]):
     def end_unreadable(self, *, is_between_replies: bool) -> None:
         """End the conversation because content is unreadable. In the middle of a reply, nothing can explain that."""
         self._service.failures[NotApplied] += 1
+        self.tally.refusals += 1
         self._close_after(self._encode_error(_UNREADABLE) if is_between_replies else b"")
 
     def lose(self) -> None:

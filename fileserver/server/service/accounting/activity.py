@@ -16,7 +16,7 @@ from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
 from fileserver.host.monitoring.top import RATES
-from fileserver.host.monitoring.traffic import OTHERS, Traffic, Who, load_of
+from fileserver.host.monitoring.traffic import OTHERS, PROBER, Traffic, Who, load_of
 from fileserver.model.commands import Proposal
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.locks.file_locks import Mode
@@ -32,6 +32,7 @@ CLIENTS_MAX: Final = 500
 FOLDERS_MAX: Final = 50
 LOCKS_MAX: Final = 200
 """The limits of the answer's three lists."""
+_PROTOCOLS: Final = ("line", MOUNT, "memcached", "http", "s3")
 _FOLDER_LEVELS: Final = 2
 _FOLDER_BYTES_MAX: Final = 200
 _SAMPLES_MAX: Final = 4
@@ -70,6 +71,9 @@ class Activity:
         self._seconds: Final = deque([self._new_second()])
         self._holders: dict[bytes, Who] = {}  # By lease.
         self._random: Final = Random(0)
+        self.requests: Final = Counter(dict.fromkeys(_PROTOCOLS, 0))
+        self.errors: Final = Counter(dict.fromkeys(_PROTOCOLS, 0))
+        """Totals by protocol. They begin at 0, or Prometheus would miss their first increase."""
         self.count_bytes: Callable[[], None] = lambda: None
         """Set by the owner of the sockets. It adds their traffic to the tallies."""
         self.until_sample = 1
@@ -95,11 +99,12 @@ class Activity:
         if work and (user := self._access.user_of(caller)):
             self._access.counts.reads[user] += tally.reads
             self._access.counts.changes[user] += tally.changes
-        is_active = work or tally.others or tally.size_bytes
+        is_active = work or tally.others or tally.size_bytes or tally.refusals
         only_observes = tally.is_observer and not work
         if is_active and not only_observes and tally.protocol != RELAYED:
             who = self.who(caller)
             self._seconds[-1].clients.add(who, work + tally.others, tally.size_bytes, tally.refusals)
+            self._add_to_totals(tally.protocol, work + tally.others, tally.refusals)
             if tally.lease in self._store.locks.leases:
                 self._holders[tally.lease] = who
         tally.reads = tally.changes = tally.others = tally.refusals = tally.size_bytes = 0
@@ -114,13 +119,20 @@ class Activity:
         self.count_bytes()
         for caller in self._callers:
             tally = caller.tally
-            if tally.size_bytes or tally.reads or tally.changes or tally.others:
+            if tally.size_bytes or tally.reads or tally.changes or tally.others or tally.refusals:
                 self.collect(caller)
 
     def add_from_gateway(self, rows: Iterable[Sequence[Any]]) -> None:
         """Add what the gateway has counted: for each client, the fields of `Who` and the numbers of `Traffic`."""
-        for who, numbers in rows:
-            self._seconds[-1].clients.add(Who(*who), *numbers)
+        for fields, (requests, size_bytes, refusals) in rows:
+            who = Who(*fields)
+            self._seconds[-1].clients.add(who, requests, size_bytes, refusals)
+            if who.name != PROBER:  # Probes would hide the errors of a quiet application.
+                self._add_to_totals(who.protocol or "other", requests, refusals)
+
+    def _add_to_totals(self, protocol: str, requests: int, errors: int) -> None:
+        self.requests[protocol] += requests
+        self.errors[protocol] += errors
 
     def sample(self, proposals: Iterable[Proposal], readers: Iterable[Caller]) -> None:
         """Credit the requests of a pass to their folders, on behalf of the passes that were skipped."""
