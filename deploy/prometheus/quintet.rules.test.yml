@@ -141,7 +141,7 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a works, but not its files over HTTP.
-              description: The gateway, a second process that serves HTTP and S3, has exited. server.log says why.
+              description: The gateway, a second process that serves HTTP and S3, has exited or hangs. server.log says why.
 
   - name: a server runs out of memory, and another one's disk fills up
     interval: 15s
@@ -330,3 +330,64 @@ tests:
             exp_annotations:
               summary: The disk of b hangs, so that server saves nothing.
               description: Check the disk and the kernel log, and keep the other servers running.
+
+  - name: a quota fills up, and is raised
+    interval: 15s
+    input_series:
+      - {series: 'quintet_fullest_quota_ratio{job="quintet", instance="a"}', values: 0.89x40 0.99x40 0.5x10}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="quota_nearly_full"}', values: 0x40 1x40 0x10}
+      - {series: 'quintet_fullest_quota_ratio{job="quintet", instance="b"}', values: 0.89x40 0.99x40 0.5x10}
+      - {series: 'quintet_problem{job="quintet", instance="b", kind="quota_nearly_full"}', values: 0x40 1x40 0x10}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: QuintetQuotaNearlyFull}
+      - eval_time: 16m
+        alertname: QuintetQuotaNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet}
+            exp_annotations:
+              summary: A quota is 99% full.
+              description: Writes that don't fit are refused. `quintet-fs quota` shows admins which one it is. Raise it, or delete files.
+      - {eval_time: 16m, alertname: QuintetServerProblem}
+      - {eval_time: 21m, alertname: QuintetQuotaNearlyFull}
+
+  - name: an application with a wrong key sends one request a minute, next to harmless errors in other protocols
+    interval: 1m
+    input_series:
+      - {series: 'quintet_client_requests_total{job="quintet", instance="a", protocol="s3"}', values: 0+1x20}
+      - {series: 'quintet_client_errors_total{job="quintet", instance="a", protocol="s3"}', values: 0+1x20}
+      # A small share of many requests.
+      - {series: 'quintet_client_requests_total{job="quintet", instance="a", protocol="line"}', values: 0+60000x20}
+      - {series: 'quintet_client_errors_total{job="quintet", instance="a", protocol="line"}', values: 0+600x20}
+      # One burst.
+      - {series: 'quintet_client_requests_total{job="quintet", instance="a", protocol="http"}', values: 0 0 500x18}
+      - {series: 'quintet_client_errors_total{job="quintet", instance="a", protocol="http"}', values: 0 0 500x18}
+      # A stray request every few minutes.
+      - {series: 'quintet_client_requests_total{job="quintet", instance="a", protocol="memcached"}', values: 0x2 1x2 2x2 3x2 4x2 5x2 6x2}
+      - {series: 'quintet_client_errors_total{job="quintet", instance="a", protocol="memcached"}', values: 0x2 1x2 2x2 3x2 4x2 5x2 6x2}
+      # No requests.
+      - {series: 'quintet_client_requests_total{job="quintet", instance="a", protocol="mount"}', values: 0x20}
+      - {series: 'quintet_client_errors_total{job="quintet", instance="a", protocol="mount"}', values: 0x20}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QuintetClientsGetErrors}
+      - eval_time: 16m
+        alertname: QuintetClientsGetErrors
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, protocol: s3}
+            exp_annotations:
+              summary: 100% of the s3 requests are refused or fail.
+              description: Usual causes are a wrong key, a missing permission and a full quota. `quintet-fs top` shows who is refused.
+
+  - name: a gateway that is reported in both ways causes one alert
+    interval: 15s
+    input_series:
+      - {series: 'quintet_healthy{job="quintet", instance="a"}', values: 1x40}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="gateway_down", severity="warning"}', values: 0 1x40}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: QuintetNoFilesOverHTTP
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, instance: a}
+            exp_annotations:
+              summary: a works, but not its files over HTTP.
+              description: The gateway, a second process that serves HTTP and S3, has exited or hangs. server.log says why.
+      - {eval_time: 8m, alertname: QuintetServerProblem}

@@ -63,12 +63,14 @@ groups:
 
       - alert: QuintetNoFilesOverHTTP
         # A process of its own serves them and adds its metrics. Without it, the server answers alone.
-        expr: quintet_healthy == 1 unless on (job, instance) quintet_http_requests_active
+        expr: >-
+          (quintet_healthy == 1 unless on (job, instance) quintet_http_requests_active)
+          or on (job, instance) max without (kind, severity) (quintet_problem{kind="gateway_down"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} works, but not its files over HTTP."
-          description: The gateway, a second process that serves HTTP and S3, has exited. server.log says why.
+          description: The gateway, a second process that serves HTTP and S3, has exited or hangs. server.log says why.
 
       - alert: QuintetFollowerBehind
         # It lacks entries that were committed a minute ago.
@@ -188,10 +190,18 @@ groups:
           summary: "Kept versions will fill the memory or disk of {{ $labels.instance }} within 30 days."
           description: Run `quintet-fs health` as an admin to see which retention rule is growing.
 
+      - alert: QuintetQuotaNearlyFull
+        expr: max by (job) (quintet_fullest_quota_ratio) and on (job) quintet_problem{kind="quota_nearly_full"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A quota is {{ $value | humanizePercentage }} full."
+          description: Writes that don't fit are refused. `quintet-fs quota` shows admins which one it is. Raise it, or delete files.
+
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
         expr: >-
-          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|memory_nearly_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|webhook_behind|versions_growing|upgrade_unfinished"}) > 0
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|memory_nearly_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|webhook_behind|versions_growing|quota_nearly_full|gateway_down|upgrade_unfinished"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -223,6 +233,18 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} requests per second fail."
           description: The dashboard shows the outcomes. `busy` means overload; for the others, see server.log.
+
+      - alert: QuintetClientsGetErrors
+        # Each protocol counts by itself, so that a busy one can't hide another. A stray request or one burst isn't enough.
+        expr: >-
+          sum by (job, protocol) (rate(quintet_client_errors_total[5m]))
+          / sum by (job, protocol) (rate(quintet_client_requests_total[5m])) > 0.1
+          and sum by (job, protocol) (increase(quintet_client_errors_total[5m])) > 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.protocol }} requests are refused or fail."
+          description: Usual causes are a wrong key, a missing permission and a full quota. `quintet-fs top` shows who is refused.
 
       - alert: QuintetSlowRequests
         expr: >-

@@ -37,6 +37,13 @@ class Quota:
         return max(self.used_bytes, 0)
 
     @property
+    def fullness(self) -> float:
+        """The used share of the tighter limit."""
+        bytes_share = (self.used_bytes + self.unused_bytes) / self.bytes_max if self.bytes_max else 0
+        files_share = self.used_files / self.files_max if self.files_max else 0
+        return max(bytes_share, files_share, 0)
+
+    @property
     def is_exceeded(self) -> bool:
         """Whether more is used than a limit allows."""
         return 0 < self.bytes_max < self.used_bytes + self.unused_bytes or 0 < self.files_max < self.used_files

@@ -14,6 +14,7 @@ from fileserver.model.health.status import MemberStatus, ServerStatus
 
 _STOP_ALL_CHANGES = frozenset({"read_only", "memory_full", "restoring"})
 """The kinds of problems that a majority of healthy servers doesn't make up for."""
+_ALWAYS_RISKS = frozenset({"standby_behind", "gateway_down"})
 
 
 @attrs.frozen
@@ -26,7 +27,7 @@ class Verdict:
     """What is wrong besides."""
     members: Collection[int] = ()
     is_provisional: bool = False
-    """Whether a server is merely behind, as it often is for a moment under load."""
+    """Whether a moment may change the answer: a server is merely behind, or damage may be about to be repaired."""
     problem_kinds: Collection[str] = ()
 
 
@@ -54,8 +55,11 @@ def majority_digest(digests: Mapping[int, str], members: Collection[MemberStatus
     return next((digest for digest, count in votes.items() if 2 * count > len(voters)), None)
 
 
-def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -> Verdict:
-    """Judge the cluster. A server has caught up if it has saved and applied the log up to ``goal_index``."""
+def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = (), *, with_risks: bool = False) -> Verdict:
+    """Judge the cluster. A server has caught up if it has saved and applied the log up to ``goal_index``.
+
+    ``with_risks`` makes obstacles of the `_risks`, which otherwise are warnings, since they mustn't block a restart.
+    """
     statuses = {status.id: status for status in of_one_cluster(rows)}
     if not statuses:
         return Verdict([f"{row.address} {_why_unusable(row)}" for row in rows])
@@ -77,11 +81,35 @@ def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -
         obstacles = [*_why_needed(without, members, statuses, unfit)]
     else:
         obstacles = [*reasons, *_differences(statuses), *_changing_members(members)]
+    if with_risks:
+        obstacles += _risks(statuses)
+        is_provisional |= _is_damaged_everywhere(statuses)
     problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
     findings = [*_unrestricted_members(newest), *reasons, *problems, *_uneven_ports(statuses)]
     warnings = [each for each in dict.fromkeys(findings) if each not in obstacles]
     kinds = {problem.kind for status in statuses.values() for problem in problems_of(status)}
     return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional, kinds)
+
+
+def _risks(statuses: Mapping[int, ServerStatus]) -> Iterator[str]:
+    """Yield the problems that endanger data or shut out clients, although the servers accept changes."""
+    kinds = {*_ALWAYS_RISKS}
+    # Without a backup user, somebody may have taken a single backup by hand. Older releases only send the date.
+    if any(status.has_backup_user or status.backup_user_since for status in statuses.values()):
+        kinds.add("backup_old")
+    if _is_damaged_everywhere(statuses):
+        kinds.add("content_damaged")
+    for status in statuses.values():
+        yield from (str(problem) for problem in problems_of(status) if problem.kind in kinds)
+
+
+def _is_damaged_everywhere(statuses: Mapping[int, ServerStatus]) -> bool:
+    """Return whether there may be content that no server can repair.
+
+    A server with damage asks all others for a copy, and each of them reads its own to answer. So if no copy is intact,
+    they all report damage, and a server that reports none can repair the others.
+    """
+    return all(status.content.damaged_files for status in statuses.values())
 
 
 def _differences(statuses: Mapping[int, ServerStatus]) -> Iterator[str]:

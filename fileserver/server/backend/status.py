@@ -102,6 +102,7 @@ def status_of(
         users_awaiting_keys=store.users.first_awaiting_keys(),
         last_backup=format_date(store.last_backup_us),
         backup_user_since=format_date(store.users.oldest_backup_token_us()),
+        has_backup_user=store.users.has_backup_user,
         backup_age_max_seconds=config.backup_age_max_seconds,
         save_us=round(node.disk_speed.average_us),
         disk_wait_seconds=disk_wait_seconds,

@@ -28,6 +28,7 @@ import json
 import logging
 import socket
 import subprocess
+import time
 from array import array
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
@@ -117,6 +118,8 @@ class GatewayProcess:
         """Set, and replaced, when the gateway sends something."""
         self._is_serving = False
         """Whether the current gateway has finished its start."""
+        self._answered_at: float | None = None
+        """When a gateway that had finished its start was last heard, or else when the first one was needed."""
         self._rule_changes = 0
         self._rule_generation: SharedNumber | None = None
         self._disks_flag: SharedNumber | None = None
@@ -178,6 +181,7 @@ class GatewayProcess:
                 connections.start_soon(self.domains.follow, (), self._adopt_domains)
                 with self._running:
                     await self._first_connection()
+                    self._answered_at = time.monotonic()
                     await self._supervise(connections)
                 self.ended.set()
                 await trio.sleep_forever()
@@ -193,6 +197,11 @@ class GatewayProcess:
     def pid(self) -> int | None:
         """Return the gateway's process id; None unless it is running."""
         return None if self._process is None else self._process.pid
+
+    def silent_seconds(self) -> float:
+        """Return how long no gateway has answered, however often it was restarted; 0 between two heartbeats."""
+        seconds = 0 if self._answered_at is None else time.monotonic() - self._answered_at
+        return round(seconds, 1) if seconds >= SILENCE_SECONDS else 0
 
     def stop(self) -> None:
         """Let the gateway finish its requests and end."""
@@ -325,6 +334,8 @@ class GatewayProcess:
         with suppress(OSError, trio.BrokenResourceError), self._sharing_numbers() as numbers:
             while received := await receive_from_gateway(ours, self._serve_client):
                 self._is_serving = has_listeners  # The first message only asks for the sockets.
+                if self._is_serving:
+                    self._answered_at = time.monotonic()
                 self._heard.set()
                 self._heard = trio.Event()
                 if not has_listeners:

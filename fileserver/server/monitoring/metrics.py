@@ -32,8 +32,9 @@ from fileserver.model.health.problems import SEVERITIES, problems_of
 from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.domain_status import usable_until_us
+from fileserver.server.backend.rankings import Rankings
 from fileserver.server.frontends.client_loop import ClientLoop
-from fileserver.server.monitoring.usage_metrics import Rankings, usage_metrics
+from fileserver.server.monitoring.usage_metrics import usage_metrics
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
@@ -67,6 +68,9 @@ STATUS_HELP: Final = {
     "memory_full": "1 if this server has too little memory for further changes.",
     "no_room_for_small_files": "1 if small files can't leave the memory, because this server's disk is too full.",
     "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",
+    "has_backup_user": "1 if a user has the permission for backups, so that an overdue one fails the health command.",
+    "fullest_quota_ratio": "The used share of the fullest quota: 1 at its limit, and 0 without quotas.",
+    "gateway_silent_seconds": "How long the process that serves HTTP and S3 hasn't answered; 0 while it works.",
     "members_index": "The log entry with the last change of members; 0 if there was none.",
     "members_restricted": "1 if only the operator may create join tokens and change the members.",
 }
@@ -131,7 +135,12 @@ class Metrics(Collector):
         yield _gauge("quintet_last_backup_timestamp_seconds", meaning, self._backend.store.last_backup_us / 1e6)
         yield from self._space_metrics()
         yield self._directory_metric()
-        self._clients.service.activity.collect_all()
+        activity = self._clients.service.activity
+        activity.collect_all()
+        meaning = "Requests of clients, without probes and scrapes."
+        yield labelled(CounterMetricFamily, "quintet_client_requests", meaning, "protocol", activity.requests)
+        meaning = "Those that were refused or failed, as for a wrong key or a full quota. A missing file is no error."
+        yield labelled(CounterMetricFamily, "quintet_client_errors", meaning, "protocol", activity.errors)
         counts = self._clients.service.access.counts
         yield from usage_metrics(self._backend.store, counts, self._rankings, with_names=self._config.metric_names)
         yield from self._content_metrics(status.content.json)

@@ -7,43 +7,20 @@ names. Only the largest of each kind are exported, which bounds the number of ti
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from heapq import nlargest
 from typing import Final
 
-import attrs
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 from sortedcontainers import SortedList
 
 from fileserver.host.monitoring.exposition import labelled
 from fileserver.model.files import Name
 from fileserver.model.quotas import Quota
+from fileserver.server.backend.rankings import Rankings
 from fileserver.server.service.accounting.user_counts import UserCounts
 from fileserver.store.store import Store
 
-SERIES_MAX: Final = 100
-"""For each metric."""
 MEASURED_RULES_MAX: Final = 1000
 """Adding up what a rule keeps takes some microseconds, during which the server answers nobody."""
-RANKED_MAX: Final = 10_000
-"""Quotas or users, for one scrape. Ranking this many takes about 15 ms."""
-
-
-@attrs.define
-class Rankings:
-    """Finds the largest of each kind. Among very many, each scrape compares the last result with the next of them."""
-
-    _ranked_max: int = RANKED_MAX
-    _searches: dict[str, tuple[int, list[Name]]] = attrs.field(factory=dict, init=False)
-
-    def search(self, kind: str, names: SortedList, size: Callable[[Name], float]) -> list[Name]:
-        """Continue the search, and return the names of the largest so far."""
-        start, found = self._searches.get(kind, (0, []))
-        if start >= len(names):
-            start = 0
-        candidates = dict.fromkeys((*names[start : start + self._ranked_max], *filter(names.__contains__, found)))
-        found = nlargest(SERIES_MAX, sorted(candidates), key=size)
-        self._searches[kind] = start + self._ranked_max, found
-        return found
 
 
 def usage_metrics(store: Store, counts: UserCounts, rankings: Rankings, *, with_names: bool) -> Iterator[Metric]:
@@ -60,17 +37,12 @@ def usage_metrics(store: Store, counts: UserCounts, rankings: Rankings, *, with_
     yield GaugeMetricFamily("quintet_rules", "The number of rules that keep versions.", len(rules))
     if not with_names:
         return
-    fullest = largest("quotas", quotas.prefixes, lambda prefix: _fullness(quotas.by_prefix[prefix]))
+    fullest = largest("quotas", quotas.prefixes, lambda prefix: quotas.by_prefix[prefix].fullness)
     yield from _quota_metrics(fullest, quotas.by_prefix)
     kept = store.kept.usages(sorted(rules)[:MEASURED_RULES_MAX])
     yield from _rule_metrics(largest("rules", SortedList(kept), lambda prefix: kept[prefix][1]), kept)
     busiest = largest("users", store.users.names, lambda name: counts.reads[name] + counts.changes[name])
     yield from _user_metrics(busiest, counts)
-
-
-def _fullness(quota: Quota) -> float:
-    uses = (quota.used_bytes + quota.unused_bytes, quota.bytes_max), (quota.used_files, quota.files_max)
-    return max((used / limit for used, limit in uses if limit), default=0)
 
 
 def _quota_metrics(chosen: Mapping[str, Name], quotas: Mapping[Name, Quota]) -> Iterator[Metric]:

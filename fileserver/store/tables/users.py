@@ -130,6 +130,11 @@ class UserTable:
         """Return some of the `awaiting_keys`, for the status."""
         return [name.decode(errors="replace") for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
 
+    @property
+    def has_backup_user(self) -> bool:
+        """Whether a user was given the permission for backups itself."""
+        return bool(self._backup_users)
+
     def oldest_backup_token_us(self) -> int:
         """Return since when a backup user has had its token; 0 without such a user or a known date."""
         dates = (self.by_name[name].token_set_us for name in self._backup_users)

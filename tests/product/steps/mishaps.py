@@ -158,9 +158,11 @@ def inspect_through_tunnel(world, command, has_twin):
         shows_all = fact is None or len(re.findall(fact, result.output)) == len(world.here.machines)
         return not result.status and shows_all and "left out" not in result.errors
 
+    # Plain `health` also fails for a standby that an earlier step has stopped.
+    words = ("health", "--wait", "0") if command == "health" else (command,)
     with _behind_tunnel(world, has_twin=has_twin) as run:
         for _ in range(3):  # These commands give each server only a few seconds.
-            if works(result := run(command)):
+            if works(result := run(*words)):
                 return
-            eventually(lambda: works(world.fs(command)), f"even without a tunnel, {command} fails")
+            eventually(lambda: works(world.fs(*words)), f"even without a tunnel, {command} fails")
         raise Broken(f"{command} fails through a tunnel: {result.output.decode()}{result.errors}")

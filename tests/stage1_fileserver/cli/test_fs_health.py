@@ -23,11 +23,15 @@ from tests.support.programs import invoke, one_line
 
 DOWN = "Connection refused"
 LEARNER = {"voter": False, "wanted": False}
+OVERDUE = {"last_backup": "2030-01-01T00:00Z", "date": "2030-01-03T00:00Z", "backup_age_max_seconds": 3600}
 DAMAGED = {"content": {"damaged_files": 1}}
 
 
 def verdict(
-    *differences: dict[str, Any] | str, without: Collection[int] = (), members: dict[int, Any] | None = None
+    *differences: dict[str, Any] | str,
+    without: Collection[int] = (),
+    members: dict[int, Any] | None = None,
+    with_risks: bool = False,
 ) -> Verdict:
     """Judge servers that differ in these ways from healthy ones. Server 1 leads."""
     ids = range(1, len(differences) + 1)
@@ -38,7 +42,9 @@ def verdict(
         it if isinstance(it, str) else ServerStatus.parse(usual | {"id": each} | it)
         for each, it in enumerate(differences, 1)
     ]
-    return judge([Row(Address("host", each), statuses[each - 1], each) for each in ids], 90, without)
+    return judge(
+        [Row(Address("host", each), statuses[each - 1], each) for each in ids], 90, without, with_risks=with_risks
+    )
 
 
 @pytest.mark.parametrize(
@@ -242,3 +248,33 @@ def test_protection_without_restricted_members_is_a_warning(
     found = verdict({"space": {"locked_rules": locked_rules}, "members_restricted": is_restricted})
     assert not found.obstacles
     assert any("`bin/fs members restrict`" in each for each in found.warnings) == warns
+
+
+@pytest.mark.parametrize(
+    ("difference", "why"),
+    [
+        (DAMAGED, "has damaged content"),
+        (OVERDUE | {"has_backup_user": True}, "the last backup"),
+        (OVERDUE | {"backup_user_since": "2029-01-01T00:00Z"}, "the last backup"),
+        ({"standbys": [{"address": "b:1", "behind_seconds": 301}]}, "the standby at b:1"),
+        ({"gateway_silent_seconds": 15}, "the gateway of server"),
+    ],
+)
+def test_risks_fail_the_check_but_block_no_restart(difference: dict[str, Any], why: str) -> None:
+    servers = [difference] * 3
+    plain = verdict(*servers, with_risks=True)
+    assert why in plain.obstacles[0]
+    assert plain.warnings == []
+    for guard in (verdict(*servers), verdict(*servers, without=[1])):
+        assert (guard.obstacles, guard.warnings) == ([], plain.obstacles)
+
+
+@pytest.mark.parametrize("third", [DAMAGED, OVERDUE, {"fullest_quota_ratio": 1}])
+def test_repairable_damage_a_backup_by_hand_and_a_full_quota_only_warn(third: dict[str, Any]) -> None:
+    found = verdict({}, {}, third, with_risks=True)
+    assert (len(found.obstacles), len(found.warnings)) == (0, 1)
+
+
+def test_a_gateway_may_restart_and_a_quota_may_be_mostly_used() -> None:
+    found = verdict({"gateway_silent_seconds": 14.9, "fullest_quota_ratio": 0.899}, with_risks=True)
+    assert (found.obstacles, found.warnings) == ([], [])

@@ -39,6 +39,8 @@ def domain(expires: str | None, *addresses: str, **details: object) -> dict[str,
 
 
 CASES = [
+    ({"fullest_quota_ratio": 900 / 1000}, "quota_nearly_full", "at least 90% full"),
+    ({"gateway_silent_seconds": 15}, "gateway_down", "hasn't answered for 15 seconds"),
     ({"content": {"damaged_files": 1}}, "content_damaged", "no other server has a copy"),
     ({"content": {"damaged_files": 1}, **versions(3, 3)}, "content_damaged", "Start the servers that are down"),
     (domain(None), "certificate_missing", "domain a.test CERT_FILE KEY_FILE"),

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
+import subprocess
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
@@ -22,6 +24,9 @@ from fileserver.model.health.problems import SEVERITIES
 from tests.support.clusters import ROOT, ProcessCluster, eventually
 from tests.support.effort import slow
 from tests.support.markers import needs
+from tests.support.mounts import until
+from tests.support.prepared_servers import PATIENCE_SECONDS, Site
+from tests.support.processes import Process
 from tests.support.scraping import scrape_leader
 
 DASHBOARD: Final = ROOT / "deploy/grafana/quintet.json"
@@ -52,7 +57,8 @@ def queries() -> Iterator[Query]:
 @pytest.mark.parametrize(
     ("command", "file"),
     [
-        ("check config", "prometheus.yml"),
+        ("check config --syntax-only", "prometheus.yml"),
+        ("check rules", "quintet.rules.yml"),
         slow("test rules", "quintet.rules.test.yml"),
         slow("test rules", "quintet.rules.hours.test.yml"),
     ],
@@ -106,24 +112,58 @@ async def test_every_panel_shows_something(five: ProcessCluster, tmp_path: Path,
     options = ("--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={address}")
     nursery.start_soon(_run_quietly, ["prometheus", *options], tmp_path)
 
-    def ask(query: Query) -> list[dict[str, Any]]:
-        with closing(HTTPConnection(address, timeout=10)) as connection:
-            connection.request("GET", f"/api/v1/query?{urlencode({'query': query.expression})}")
-            response = connection.getresponse()
-            return json.load(response)["data"]["result"] if response.status == HTTPStatus.OK else []
-
     for query in queries():
 
         async def shows_something(query: Query = query) -> bool:
-            try:
-                series = await trio.to_thread.run_sync(ask, query)
-            except OSError:  # Prometheus is still starting.
-                return False
+            series = await trio.to_thread.run_sync(_ask, address, query.expression)
             legend = {*re.findall(r"{{(\w+)}}", query.legend)}
             return bool(series) and all(legend <= each["metric"].keys() for each in series)
 
         await eventually(f"{query.panel}: {query.expression}", shows_something)
     nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+@needs("prometheus")
+def test_the_example_configuration_suits_a_cluster_from_init(tmp_path: Path) -> None:
+    with Site(tmp_path) as site:  # It copies ca.pem to that directory.
+        machine = site.found()
+        machine.start()
+        assert site.fs(machine, "quota", "uploads/", "--bytes", "10").returncode == 0
+        assert site.fs(machine, "write", "uploads/a", "0123456789").returncode == 0
+        example = RULES.with_name("prometheus.yml").read_text().replace("15s", "1s")
+        (tmp_path / "prometheus.yml").write_text(re.sub(r'\["10\..*\]', f'["127.0.0.1:{machine.port + 100}"]', example))
+        shutil.copy(RULES, tmp_path)
+        address = site.machines[1].address
+        command = [
+            "prometheus",
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=data",
+            f"--web.listen-address={address}",
+        ]
+        prometheus = site.enter_context(Process(command, cwd=tmp_path, stderr=subprocess.DEVNULL))
+        site.callback(prometheus.kill)
+
+        def is_pending(alert: str) -> bool:
+            return bool(_ask(address, f'ALERTS{{alertname="{alert}"}}'))
+
+        def notices_refusals() -> bool:
+            assert site.fs(machine, "write", "uploads/b", "x").returncode != 0
+            return is_pending("QuintetClientsGetErrors")
+
+        until(lambda: is_pending("QuintetQuotaNearlyFull"), PATIENCE_SECONDS)
+        assert not is_pending("QuintetClientsGetErrors")
+        until(notices_refusals, PATIENCE_SECONDS)
+
+
+def _ask(address: str, expression: str) -> list[dict[str, Any]]:
+    """Return the series that Prometheus finds; none while it is starting."""
+    with suppress(OSError), closing(HTTPConnection(address, timeout=10)) as connection:
+        connection.request("GET", f"/api/v1/query?{urlencode({'query': expression})}")
+        response = connection.getresponse()
+        if response.status == HTTPStatus.OK:
+            return json.load(response)["data"]["result"]
+    return []
 
 
 async def _run_quietly(command: list[str], directory: Path) -> None:

@@ -124,6 +124,8 @@ def test_health_reports_a_job_whose_command_has_never_succeeded(tmp_path):
         fs(servers, "users", "add", "root", "--admin", "")
         fs(servers, "users", "add", "job", "--backup")
         fs(servers, "backup", "--into", tmp_path, "--then", "false", status=5)
-        eventually(lambda: "no backup has succeeded" in fs(servers, "health"), "the failing job isn't reported")
+        waiting = "health", "--wait", "1m"
+        eventually(lambda: "no backup has succeeded" in fs(servers, *waiting), "the failing job isn't reported")
+        assert "problem: no backup has succeeded" in fs(servers, "health", status=4)
         fs(servers, "backup", "--into", tmp_path, "--then", "true")
-        assert "no backup has succeeded" not in fs(servers, "health")
+        assert "no backup has succeeded" not in fs(servers, *waiting)

@@ -38,7 +38,6 @@ _SIGNIFICANT_SHARE: Final = 1 / 10
 @click.option(
     "--wait",
     type=Duration(min=0),
-    default=0,
     metavar="TIME",
     help="Retry for up to this long until the check passes, in seconds or with a unit, such as 5m.",
 )
@@ -51,15 +50,20 @@ _SIGNIFICANT_SHARE: Final = 1 / 10
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON: ok, obstacles and warnings.")
 @click.pass_obj
-def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_json: bool) -> None:
+def health(cluster: ClusterAccess, wait: float | None, without: tuple[int, ...], as_json: bool) -> None:
     """Check that all servers are healthy, and suggest fixes.
 
-    The exit status is 0 if all members are running, have caught up and accept changes, and 4 otherwise. Warnings, such
-    as a wrong clock or an unfinished upgrade, are printed but don't change it.
+    The exit status is 0 if all members are running, have caught up and accept changes, and 4 otherwise. It is also 4
+    if no server can repair damaged content, the backup is overdue in a cluster with a backup user, a standby has
+    stopped or lags, or a gateway hasn't answered for 15 seconds. Warnings, such as a wrong clock or a quota that is 90%
+    full, are printed but don't change it.
 
-    Use --without before you stop a server, and --wait after you start it.
+    Use --without before you stop a server, and --wait after you start it. With either, damaged content, backups,
+    standbys and gateways only cause warnings, so monitor the cluster without these options.
     """
-    verdict = _await_verdict(cluster, time.monotonic() + wait, frozenset(without))
+    guards_restart = wait is not None or bool(without)
+    deadline = time.monotonic() + (wait or 0)
+    verdict = _await_verdict(cluster, deadline, frozenset(without), with_risks=not guards_restart)
     if not _WITH_HIDDEN_NAMES.isdisjoint(verdict.problem_kinds):
         verdict = _with_names(cluster, verdict)
     if as_json:
@@ -108,22 +112,22 @@ def _describe_growth(rules: Sequence[RuleGrowth]) -> Iterator[str]:
             yield f"at this rate, the retention rule for {rule.prefix or 'all files'} will take another {cost}{where}"
 
 
-def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[int]) -> Verdict:
+def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[int], *, with_risks: bool) -> Verdict:
     while not (cluster.servers or cluster.look_again()) and time.monotonic() < deadline:
         time.sleep(POLL_SECONDS)
     servers: Sequence[Address] = cluster.servers
     cluster_id = None
     while True:
         rows = cluster.find_members(servers, cluster_id, ANSWER_SECONDS)
-        goal_index = goal_index_of(rows)
-        verdict = judge(rows, goal_index, without)
+        judge_rows = partial(judge, goal_index=goal_index_of(rows), without=without, with_risks=with_risks)
+        verdict = judge_rows(rows)
         if any(row.answers for row in rows):
             # Remember all members, since the named server may be the next to stop.
             servers = [*dict.fromkeys([*cluster.servers, *(row.address for row in rows)])]
             cluster_id = cluster_id_of(rows) or cluster_id
             if verdict.obstacles or verdict.is_provisional:
                 survey = partial(cluster.find_members, servers, cluster_id, ANSWER_SECONDS)
-                verdict = _judge_again(survey, goal_index, without)
+                verdict = _judge_again(survey, judge_rows)
         elif cluster.is_guess:
             if len({row.status for row in rows}) == 1 and tuple(servers) == USUAL_SERVERS:
                 verdict = Verdict([f"{UnreachableError(servers, str(rows[0].status))}: {how_to_reach(servers)}"])
@@ -137,11 +141,11 @@ def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[
         time.sleep(POLL_SECONDS)
 
 
-def _judge_again(survey: Callable[[], Sequence[Row]], goal_index: int, without: Collection[int]) -> Verdict:
+def _judge_again(survey: Callable[[], Sequence[Row]], judge_rows: Callable[[Sequence[Row]], Verdict]) -> Verdict:
     """Give the servers a moment to reach the goal. Clients keep writing, so the goal must not move."""
     deadline = time.monotonic() + CATCH_UP_SECONDS
     while True:
-        verdict = judge(survey(), goal_index, without)
+        verdict = judge_rows(survey())
         if not verdict.is_provisional or time.monotonic() >= deadline:
             return verdict
         time.sleep(POLL_SECONDS)

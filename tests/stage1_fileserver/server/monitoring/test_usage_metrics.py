@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from fileserver.model.quotas import Quota
-from fileserver.server.monitoring.usage_metrics import Rankings, usage_metrics
+from fileserver.server.backend.rankings import QUOTAS_PER_STEP, FullestQuotas, Rankings
+from fileserver.server.monitoring.usage_metrics import usage_metrics
 from fileserver.server.service.accounting.user_counts import UserCounts
 from tests.support.store.commands import new_store, run, write
 from tests.support.store.costs import lines_of
@@ -51,3 +52,21 @@ def test_many_users_are_ranked_over_several_scrapes() -> None:
         return {sample.labels["user"]: sample.value for sample in requests.samples if sample.value}
 
     assert [reads() for _ in range(4)] == [{}, {}, {"admin": 7}, {"admin": 7}]
+
+
+def test_the_fullest_of_many_quotas_is_found_in_steps() -> None:
+    store = new_store()
+    fullest = FullestQuotas(store)
+    assert fullest.ratio() == 0
+    store.set_quota(Quota(b"y/", 10, 100))
+    store.set_quota(Quota(b"z/", 100, 2))
+    run(store, write(b"y/a", b"123456789"), write(b"z/a", b""))
+    assert fullest.ratio() == 0.9
+
+    for number in range(QUOTAS_PER_STEP):
+        store.set_quota(Quota(b"%03d/" % number, 0, 10))
+    fullest.search()
+    fullest.search()
+    assert fullest.ratio() == 0.9
+    store.set_quota(Quota(b"y/", 0, 0))
+    assert fullest.ratio() == 0.5
