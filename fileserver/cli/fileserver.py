@@ -53,7 +53,7 @@ from fileserver.host.process import collector, heap, shutdown
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import client_files
-from fileserver.local_cluster.local_server import LocalServer
+from fileserver.local_cluster.local_server import LocalServer, reachable_at
 from fileserver.local_cluster.registry import remember_server
 from fileserver.platforms import probes
 from fileserver.platforms.machine import disable_huge_pages
@@ -418,7 +418,8 @@ def run_member(
                 log.warning("other machines can't reach this server: see /etc/hosts", extra={"why": why})
             configured = config.server(server_id).client
             ports = tuple(address.port for address in server.addresses.values())
-            local = LocalServer(directory, configured, server.client, client_files(config, server_id), ports)
+            http = reachable_at(server.http)
+            local = LocalServer(directory, configured, server.client, client_files(config, server_id), ports, http)
             opened = partial(remember_server, local)
             run = partial(serve, config, server_id, directory, server, opened=opened, provision=provision)
             damage = trio.run(until_stopped, stopped, run, clock=WakingClock())

@@ -21,6 +21,11 @@ _LOOPBACK_OF: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where to connect to a server that listens on all interfaces."""
 
 
+def reachable_at(listening: Address) -> Address:
+    """Return where a client on this machine reaches a listening socket."""
+    return Address(_LOOPBACK_OF.get(listening.host, listening.host), listening.port)
+
+
 @frozen
 class LocalServer:
     """A server whose directory the caller can read."""
@@ -34,6 +39,8 @@ class LocalServer:
     """The files that a client on this machine needs."""
     ports: tuple[int, ...] = ()
     """All ports that it listens on. Releases before 0.10.0 didn't record them."""
+    http: Address | None = None
+    """Where a container's health check reaches the HTTP port. Releases before 0.14.0 didn't record it."""
 
     @classmethod
     def read(cls, directory: Path) -> LocalServer | None:
@@ -42,7 +49,10 @@ class LocalServer:
             contact = json.loads(content_of((directory / CONTACT_NAME).read_bytes()))
             tls = contact["tls"] and TlsFiles(*contact["tls"])
             ports = tuple(contact.get("ports", ()))
-            return cls(directory, Address.parse(contact["configured"]), Address.parse(contact["listening"]), tls, ports)
+            configured = Address.parse(contact["configured"])
+            listening = Address.parse(contact["listening"])
+            http = Address.parse(contact["http"]) if contact.get("http") else None
+            return cls(directory, configured, listening, tls, ports, http)
         return None
 
     def write(self) -> None:
@@ -55,6 +65,7 @@ class LocalServer:
             "listening": str(self.listening),
             "tls": tls,
             "ports": self.ports,
+            "http": self.http and str(self.http),
         }
         state_files.write(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")
 
@@ -63,7 +74,7 @@ class LocalServer:
         """Where to connect. Behind a NAT the configured address may be unreachable, but certificates name only that."""
         if self.tls is not None:
             return self.configured
-        return Address(_LOOPBACK_OF.get(self.listening.host, self.listening.host), self.listening.port)
+        return reachable_at(self.listening)
 
     def cluster(self) -> tuple[Address, ...]:
         """Return the client addresses of its cluster, its own first."""

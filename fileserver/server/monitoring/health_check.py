@@ -1,22 +1,28 @@
-"""The health check of a container, which works with any TLS settings. The image has Python, but no curl."""
+"""The health check of a container, which works with any ports and TLS settings. The image has Python, but no curl."""
 
 from __future__ import annotations
 
+import json
 import ssl
 import sys
+from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
+from fileserver.host.state_format import CONTACT_NAME, content_of
 from fileserver.platforms import probes
 
 _TIMEOUT_SECONDS: Final = 4
+_USUAL_ADDRESS: Final = "127.0.0.1:8180"
 
 
 def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory: str = "/var/lib/quintet") -> None:
     """Request a probe of the server on this machine, with TLS if its port requires that.
+
+    The usual address, 127.0.0.1:8180, stands for wherever the server in ``directory`` serves HTTP.
 
     The server's certificate isn't verified: it needn't name 127.0.0.1, and nothing secret is sent. If the port requires
     a client certificate, the server's own is used, which the configuration and the server's directory lead to.
@@ -24,6 +30,7 @@ def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory:
     Raises:
         OSError: the server isn't healthy, or doesn't answer.
     """
+    url = url.replace(f"//{_USUAL_ADDRESS}/", f"//{_http_address(Path(directory))}/", 1)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if url.startswith("http:"):
         try:
@@ -38,6 +45,15 @@ def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     _get(url.replace("http:", "https:", 1), context)
+
+
+def _http_address(directory: Path) -> str:
+    """Return the address that the server has recorded. Its configuration may have been edited since it started."""
+    for pid_file in directory.glob("server-*/pid"):
+        with suppress(OSError, ValueError, KeyError):
+            contact = json.loads(content_of(pid_file.with_name(CONTACT_NAME).read_bytes()))
+            return str(contact["http"])
+    return _USUAL_ADDRESS
 
 
 def _get(url: str, context: ssl.SSLContext) -> None:

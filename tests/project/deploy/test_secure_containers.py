@@ -105,7 +105,7 @@ def test_set_up_and_lose_the_first_volume(tmp_path: Path, kind: str, alias: str)
             assert admin.read("greeting").content == b"hello"
             assert [each["id"] for each in admin.status()["servers"]] == [1, 2, 3]
 
-        urlopen(f"http://{loopback(101)}:8180/health", str(tmp_path / "missing"), str(tmp_path / "quintet-1"))
+        urlopen(instruction("HEALTHCHECK")[-1], str(tmp_path / "missing"), str(tmp_path / "quintet-1"))
         if kind == "kubernetes":
             container = container_of(containers.found)
             for probe in (container[f"{each}Probe"]["httpGet"] for each in ("startup", "liveness", "readiness")):

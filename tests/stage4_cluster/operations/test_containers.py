@@ -24,8 +24,10 @@ from tests.support.operations.configuration import settings
 async def test_the_health_check(make_cluster: MakeCluster, certificates: Path, tls: dict[str, Any] | None) -> None:
     cluster = make_cluster(2, **({} if tls is None else {"tls": settings(certificates, **tls)}))
     _, *options, url = instruction("HEALTHCHECK")
-    url = url.replace("8180", str(cluster.port(1) + 100))
-    command = [sys.executable, *options, url, cluster.config_file, cluster.directory]
+    volume = cluster.directory / "volume"  # It has only server 1, whose port isn't the usual one.
+    volume.mkdir()
+    (volume / "server-1").symlink_to(cluster.directory / "server-1")
+    command = [sys.executable, *options, url, cluster.config_file, volume]
     # The proxy is a port of this cluster that nothing listens on.
     proxy = f"http://127.0.0.1:{cluster.port(9)}"
     environment = {**program_environment(), "http_proxy": proxy, "https_proxy": proxy, "no_proxy": ""}
@@ -34,11 +36,13 @@ async def test_the_health_check(make_cluster: MakeCluster, certificates: Path, t
         done = await trio.run_process(command, env=environment, capture_stderr=True, check=False)
         return done.returncode == 0 if expected is None else done.returncode == 1 and expected in done.stderr
 
-    assert await says(b"Connection refused")
     cluster.launch(1)
+    await eventually("the server has recorded its ports", trio.Path(volume / "server-1/contact.json").exists)
     await eventually("a server without a majority is unhealthy", lambda: says(b"HTTP Error 503"))
     cluster.launch(2)
     await eventually("it is healthy", lambda: says(None))
+    cluster.kill(1)
+    await eventually("a dead server is unhealthy", lambda: says(b"Connection refused"))
 
 
 @pytest.mark.linux("systemd")
