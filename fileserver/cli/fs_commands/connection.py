@@ -24,7 +24,7 @@ from fileserver.client.results import has_escapes
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
+from fileserver.host.process.programs import as_typed, is_in_image
 from fileserver.local_cluster.registry import (
     DIRECTORY_VARIABLE,
     default_servers,
@@ -338,6 +338,8 @@ class ClusterAccess:
         Each server has an operator's token of its own. So for the operator, this drops the servers on other machines.
         """
         if self.user is None:
+            if is_in_image():
+                self._act_as_operator_without_users()
             return _as_operator_if_local if self._may_be_operator else None
         if self.user == OPERATOR_NAME and not (setting(self.token_variable) or self.token_file):
             self.servers = self._local_servers() or self.servers
@@ -347,6 +349,13 @@ class ClusterAccess:
         if self._token is None:
             self._token = ask_for_token(self.user, self.token_file, self.token_variable)
         return self.user, self._token
+
+    def _act_as_operator_without_users(self) -> None:
+        """Sign in at this container's server if the cluster has no users, since the image then serves nobody else."""
+        local = self._local_servers()
+        if local and (self._may_be_operator or not self._has_users(local)):
+            self.servers = local
+            self._may_be_operator = True
 
     def act_as_admin(self) -> Auth | None:
         """Prepare for requests that need an admin: without a user, sign in as the operator of a local server."""

@@ -1,6 +1,7 @@
 """Where a client comes from, for two rules that the server and its gateway both enforce.
 
-- A cluster without users serves only its own machine and those of its members, unless it was opened.
+- A cluster without users serves only its own machine and those of its members, unless it was opened. The container
+  image can't recognize those, so there it serves only the operator.
 - An *external* client, whose request has come through a proxy or from a public address, learns nothing about the
   cluster without signing in.
 
@@ -19,6 +20,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_network
 from typing import Final
 
 from fileserver.config.addresses import Address, ip_of, resolve
+from fileserver.host.process.programs import is_in_image
 from fileserver.model.health.status import ServerStatus
 from raftnode.network.tls.tls_socket import TlsSocket
 
@@ -58,7 +60,11 @@ def is_remote(client: socket.socket | TlsSocket) -> bool:
     """Return whether a client may be on another machine."""
     try:
         peer = client.getpeername()
-        if not isinstance(peer, tuple) or peer[0] == client.getsockname()[0]:
+        if not isinstance(peer, tuple):
+            return False
+        if is_in_image():
+            return True
+        if peer[0] == client.getsockname()[0]:
             return False
     except OSError:  # The client has disconnected, but its requests can still be read.
         return True
@@ -90,8 +96,9 @@ class MemberMachines:
         return age_seconds > (_FOUND_SECONDS if address in self else _MISSING_SECONDS)
 
     def resolve(self, status: ServerStatus) -> None:
-        """Look up the members that a status names. This blocks."""
-        found = (_parse(address) for host in _hosts_of(status) for address in resolve(host))
+        """Look up the members that a status names. This blocks. In the image, no address is trusted."""
+        hosts = () if is_in_image() else _hosts_of(status)
+        found = (_parse(address) for host in hosts for address in resolve(host))
         self._addresses = frozenset(filter(None, found))
         self._resolved_at = time.monotonic()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import signal
 import sys
@@ -9,6 +10,17 @@ from pathlib import Path
 
 _SCRIPTS = Path(__file__).resolve().parents[3] / "bin"
 """The scripts of this checkout; missing if the package was installed by pip."""
+IMAGE_VARIABLE = "_QUINTET_IN_IMAGE"
+"""The Containerfile sets it, so it also applies with another entry point, and to ``exec``."""
+
+
+def is_in_image() -> bool:
+    """Return whether this program runs in the container image, where a client's address proves nothing.
+
+    Rootless Podman and RootlessKit forward a published port from inside the container. Clients from the whole network
+    then come from loopback, or from the container's own address, which is a member's.
+    """
+    return os.environ.get(IMAGE_VARIABLE) == "1"
 
 
 def module_command(module: str) -> list[str]:

@@ -7,20 +7,26 @@ import secrets
 from pathlib import Path
 from typing import Final
 
+from fileserver.host.process.programs import is_in_image
 from fileserver.server.directory import state_files
 from fileserver.server.directory.operator_token import TOKEN_NAME, read_operator_token
 
 _TOKEN_LENGTH: Final = 32
-_PREFIX: Final = "oper_"
-"""Releases before 0.13.0 write tokens without it. Each start replaces the token, so this shows which kind ran last."""
+_PREFIX_SINCE_0_13: Final = "oper_"
+_PREFIX: Final = "oper_14_"
+"""Each start replaces the token, so its prefix shows which release ran last. Those before 0.13.0 write none."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 def was_run_by_earlier_release(directory: Path) -> bool:
-    """Return whether the last server in a directory was of a release before 0.13.0, however it ended."""
+    """Return whether the last server in a directory, however it ended, served more clients without users.
+
+    Other machines have been refused since 0.13.0, but the image has trusted its own addresses until 0.14.0.
+    """
+    prefix = _PREFIX if is_in_image() else _PREFIX_SINCE_0_13
     token = read_operator_token(directory) or ""
-    return len(token) == _TOKEN_LENGTH and not token.startswith(_PREFIX)
+    return len(token) == _TOKEN_LENGTH and not token.startswith(prefix)
 
 
 def write_operator_token(directory: Path) -> bytes:

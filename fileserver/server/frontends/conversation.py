@@ -23,6 +23,7 @@ from functools import partial
 from itertools import chain
 from typing import ClassVar, Final, Generic, TypeAlias
 
+from fileserver.host.process.programs import is_in_image
 from fileserver.model.access.users import Author
 from fileserver.model.commands import Aborted, Proposal, Result
 from fileserver.model.errors import (
@@ -41,6 +42,7 @@ from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
 from fileserver.server.frontends.log_entries import entry_for
 from fileserver.server.frontends.output import Output, Reply, as_whole
+from fileserver.server.service.access import is_operator
 from fileserver.server.service.accounting.tally import RELAYED, Tally
 from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.counters import with_retries
@@ -81,7 +83,7 @@ class Conversation(Generic[RequestT]):
         self.account: Final = Account()
         self.address: Final = address
         self.needs_users = False
-        """Whether the client is served only if the cluster has users, because it is on another machine."""
+        """Whether the client is served only if the cluster has users, because it may be on another machine."""
         self.keeps_access = False
         self.author: Author | None = None
         self.denied_clients: dict[bytes, None] = {}
@@ -223,8 +225,10 @@ class Conversation(Generic[RequestT]):
 
     @property
     def is_shut_out(self) -> bool:
-        """Whether the client `needs_users`, and this server knows of none."""
-        return self.needs_users and not self._service.store.users.by_name
+        """Whether the client `needs_users`, and this server knows of none. The image also serves the operator."""
+        if not self.needs_users or self._service.store.users.by_name:
+            return False
+        return not (is_operator(self) and is_in_image())
 
     def _screen_machine(self) -> None:
         """Pause the input, and end the conversation unless the client is on a member's machine or there are users.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -18,7 +19,8 @@ from pathlib import Path
 import pytest
 
 from fileserver import __version__
-from fileserver.client import Client
+from fileserver.client import Client, DeniedError
+from fileserver.host.process.programs import IMAGE_VARIABLE
 from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.operations.upgrades import AT_PREVIOUS_VERSION
 from tests.support.processes import Process
@@ -124,6 +126,73 @@ def serve_without_users(directory: Path) -> None:
 
 def test_a_cluster_without_users_serves_only_its_machines(tmp_path: Path) -> None:
     in_own_network(serve_without_users, tmp_path)
+
+
+def serve_in_the_image(directory: Path) -> None:
+    """A forwarded port's clients come from loopback, or from the container's own address."""
+    containerfile = (ROOT / "deploy/container/Containerfile").read_text()
+    os.environ.update(re.findall(r"(?m)^ENV (_QUINTET\w+)=(.*)$", containerfile), XDG_STATE_HOME="/dev/null")
+    configure(directory, SERVER, MEMBER)
+
+    def inside(server_id: int, *words: str) -> subprocess.CompletedProcess[bytes]:
+        environment = {**program_environment(), "QUINTET_DIR": str(directory / f"server-{server_id}")}
+        command = program_command("fs", "--timeout", "60", *words)
+        return subprocess.run(command, env=environment, capture_output=True, check=False)
+
+    def assert_works(server_id: int, *words: str) -> bytes:
+        done = inside(server_id, *words)
+        assert done.returncode == 0, (words, done.stdout, done.stderr)
+        return done.stdout
+
+    with running(directory, 1), running(directory, 2):
+        for server_id in (1, 2):
+            assert_works(server_id, "write", "b/a", "1")
+            assert_works(server_id, "health", "--wait", "1m")
+        for words in (["members"], ["verify"], ["top", "--once"], ["put", sys.executable, "b/large"]):
+            assert_works(2, *words)
+        assert_works(1, "backup", "--into", str(directory / "backups"))
+
+        for source in (SERVER, MEMBER, "127.0.0.1", PUBLIC):
+            assert names_remedies(line_from(source, WRITE))
+            assert names_remedies(line_from(source, b"get b/a\r\n", 8280))
+            assert names_remedies(http_from(source, "/files/b/a")[1])
+            assert names_remedies(http_from(source, "/b/a", port=8380)[1])
+            assert line_from(source, b"status\r\n").startswith(b"STATUS")
+            assert http_from(source, "/health")[0] == 200
+        assert http_from(SERVER, "/metrics")[0] == 200
+        for user in ("operator", "root"):
+            with Client(f"{SERVER}:8080", auth=(user, "guessed")) as client, pytest.raises(DeniedError):
+                client.read("b/a")
+
+    with running(directory, 1, "--open"), running(directory, 2):
+        assert_works(1, "health", "--wait", "1m")
+        assert line_from(PUBLIC, WRITE).startswith(b"OK")
+        token = assert_works(2, "users", "add", "root", "--admin", "").decode().strip()
+        assert_works(2, "users", "remove", "anyone", "--if-exists")
+        with Client(f"{MEMBER}:8080", auth=("root", token)) as root:
+            assert root.read("b/a").content == b"1"
+        assert inside(2, "read", "b/a").returncode != 0, "with users, acting as the operator needs --user"
+
+
+def test_the_image_serves_only_the_operator_without_users(tmp_path: Path) -> None:
+    in_own_network(serve_in_the_image, tmp_path)
+
+
+def upgrade_the_image(directory: Path) -> None:
+    configure(directory, SERVER)
+    with running(directory, 1), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+        client.write("a", "1")
+    (directory / "server-1/operator-token").write_text("oper_".ljust(32, "x"))  # As 0.13.0 leaves it.
+    assert check_config(directory) == (0, False)
+    os.environ[IMAGE_VARIABLE] = "1"
+    assert check_config(directory) == (2, True)
+    with running(directory, 1, "--open"):
+        assert line_from(SERVER, WRITE).startswith(b"OK")
+    assert check_config(directory) == (0, False)
+
+
+def test_an_upgrade_of_the_image_locks_nobody_out(tmp_path: Path) -> None:
+    in_own_network(upgrade_the_image, tmp_path)
 
 
 def assert_only_readiness(readiness: tuple[int, bytes], status_of_others: int) -> None:
