@@ -1,18 +1,19 @@
 """Prepares disk space for the log, keeps the reserve topped up, and deals with full disks.
 
 A disk is full when only its reserve (:mod:`raftnode.storage.reserve`) is left. Every message to the other servers then
-says so, and the leader refuses changes that need disk space as long as its own disk or those of a majority are full. A
-leader with a full disk hands over to a server with room. The refusal outlasts the election, since waiting changes would
-use up the reserve. The server keeps trying to top it up, so it recovers by itself. That takes some free space beside
-the reserve too: each snapshot frees a little, and servers that are only just full would keep handing over.
+says so. As long as a majority is running and has room, the cluster goes on, and a full server keeps up or falls behind.
+A full leader hands over to a server with room, which clients see as a pause. Without such a majority, the leader
+refuses changes that need disk space. The refusal outlasts an election, since waiting changes would use up the reserve.
+A full server keeps trying to top it up, so it recovers by itself. That takes some free space beside the reserve too:
+each snapshot frees a little, and servers that are only just full would keep handing over.
 
 Deletes and renewals go on, because snapshots keep freeing the log's space. If they arrive faster than that, they wait,
 so that the leader and a majority always have room for elections. The leader also says when it, or a majority, has used
 up the allowance. Changes that enlarge the state are then refused, even if they add no content.
 
-The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
-those that need more memory, although recovery may go on for a while. And they say who lacks attachments, so that the
-last complete server isn't removed.
+The same messages say whose memory is nearly full. Every server applies all changes, so a single running one is enough
+to refuse those that need more memory, although recovery may go on for a while. And they say who lacks attachments, so
+that the last complete server isn't removed.
 """
 
 from __future__ import annotations
@@ -35,6 +36,8 @@ HAND_OVER_US = 5_000_000
 """How often a leader with a full disk tries to hand over, at most."""
 PAUSE_US_MAX = 60_000_000
 """How long deletes wait for a snapshot to free the log's space. After that, they are refused."""
+MEMORY_REPORT_US = 5_000_000
+"""How long a silent server's lack of memory still counts. Such a server often stalls, but it may also hang for good."""
 
 
 class _Flags(enum.IntFlag):
@@ -43,7 +46,7 @@ class _Flags(enum.IntFlag):
     DISK_FULL = 1
     """The sender's disk has no room for further changes."""
     REFUSES_CHANGES = 2
-    """The sender leads and refuses changes, because its disk or those of a majority are full."""
+    """The sender leads and refuses changes, because too few running servers have room."""
     MEMORY_FULL = 4
     """The sender's memory is nearly full."""
     REFUSES_GROWTH = 8
@@ -227,20 +230,22 @@ class DiskSpace:
         refusal = _Flags.REFUSES_CHANGES
         if self._has_room_for_deletes():
             refusal |= _Flags.TAKES_DELETES
-        if self.shortage() >= Shortage.ALLOWANCE or not self._is_quorum_without(self._saying(_Flags.NO_ALLOWANCE)):
+        if self.shortage() >= Shortage.ALLOWANCE or self._depends_on(self._saying(_Flags.NO_ALLOWANCE)):
             refusal |= _Flags.REFUSES_ENLARGING
         return refusal
 
     def _saying(self, flag: _Flags) -> set[int]:
         return {server for server, flags in self._flags_of.items() if flag in flags}
 
-    def _is_quorum_without(self, servers: Set[int]) -> bool:
-        configuration = self._raft.configuration
-        return configuration.is_quorum(configuration.electors - servers)
+    def _depends_on(self, servers: Set[int]) -> bool:
+        """Return whether the leader can't commit without some of these servers, because too few others are running."""
+        raft = self._raft
+        running = {raft.server_id, *raft.answering}
+        return bool(running & servers) and not raft.configuration.is_quorum(running - servers)
 
     def _has_room_for_deletes(self) -> bool:
         exhausted = self._saying(_Flags.DISK_FULL) - self._saying(_Flags.ROOM_FOR_DELETES)
-        return self._storage.has_room_for_deletes and self._is_quorum_without(exhausted)
+        return self._storage.has_room_for_deletes and not self._depends_on(exhausted)
 
     @property
     def allowance_left_bytes(self) -> int:
@@ -257,15 +262,24 @@ class DiskSpace:
             return False
         leader = self._raft.leader_id
         if leader == self._raft.server_id:
-            return bool(self._saying(_Flags.MEMORY_FULL))
+            return bool(self._short_of_memory())
         return leader is not None and _Flags.REFUSES_GROWTH in self._flags_of.get(leader, _Flags(0))
+
+    def _short_of_memory(self) -> set[int]:
+        """Return the servers that have recently said that their memory is nearly full. Only the leader knows that."""
+        raft = self._raft
+        oldest_us = raft.now_us - MEMORY_REPORT_US
+        recent = {server for server, progress in raft.progress.items() if progress.last_contact_us >= oldest_us}
+        return self._saying(_Flags.MEMORY_FULL) & recent
 
     @property
     def others_take_recovery(self) -> bool:
         """Whether the other servers have memory for bringing data back."""
         leader = self._raft.leader_id
-        if leader is None or leader == self._raft.server_id:
+        if leader is None:
             return self._saying(_Flags.MEMORY_FULL) <= self._saying(_Flags.MEMORY_FOR_RECOVERY)
+        if leader == self._raft.server_id:
+            return self._short_of_memory() <= self._saying(_Flags.MEMORY_FOR_RECOVERY)
         flags = self._flags_of.get(leader, _Flags(0))
         return _Flags.REFUSES_GROWTH not in flags or _Flags.TAKES_RECOVERY in flags
 
@@ -290,19 +304,28 @@ class DiskSpace:
         return self.is_full and raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
 
     @property
+    def may_fall_behind(self) -> bool:
+        """Whether this server's disk is full, and the cluster goes on regardless.
+
+        Such a server may be unable to apply the changes that would end its other shortages. So it must not ask the
+        cluster to refuse anything for its sake.
+        """
+        return self.is_full and not self.refuses_changes
+
+    @property
     def is_left_behind(self) -> bool:
         """Whether this server can't save what the others have committed, because its disk is full."""
         raft = self._raft
         return self.shortage() == Shortage.LOG and not raft.is_leader and raft.known_commit_index > raft.log.last_index
 
     def _is_short(self) -> bool:
-        """Return whether the leader has to refuse changes: its own disk is full, or too few others have room."""
-        if self.is_full:
-            return True
+        """Return whether the leader has to refuse changes, because no majority is running and has room."""
         full = self._saying(_Flags.DISK_FULL)
+        if self.is_full:
+            full.add(self._raft.server_id)
         if self._last_refusal:  # A new leader doesn't know yet whether the other followers have room.
             full.update(server for server, progress in self._raft.progress.items() if not progress.match_index)
-        return bool(full) and not self._is_quorum_without(full)
+        return bool(full) and self._depends_on(full)
 
     async def run(self) -> None:
         """Prepare segments and top up the reserve. Keep trying while the disk is full. Raises DiskFailed."""
@@ -319,6 +342,7 @@ class DiskSpace:
             elif self._storage.lacks_free_space and not self._are_attachments_waiting:
                 await self._look_for_free_space()
             if self.is_full:
+                self._hand_over()
                 if not self._was_full:
                     why = "only the space that is reserved for the log and the next snapshot is left"
                     self._say("the disk is full: no new changes are taken until there is room", why=why)
@@ -326,7 +350,6 @@ class DiskSpace:
                 else:
                     await self._shorten_log()
                 self._was_full = True
-                self._hand_over()
                 await self._runtime.wait_until(self._wanted, self._runtime.now_us() + CHECK_US)
                 self._wanted.set()
             elif self._was_full:
@@ -338,15 +361,13 @@ class DiskSpace:
         self._storage.lacks_free_space = self._are_attachments_waiting or not has_free_space
 
     def _hand_over(self) -> None:
-        """If this server leads, let the most up-to-date server with room lead instead."""
-        if not self._raft.is_leader or self._runtime.now_us() < self._hand_over_at_us:
+        """If this server leads, let the most up-to-date running voter with room lead instead."""
+        raft = self._raft
+        if not raft.is_leader or self._runtime.now_us() < self._hand_over_at_us:
             return
-        with_room = [
-            (progress.match_index, server)
-            for server, progress in self._raft.progress.items()
-            if server in self._flags_of and _Flags.DISK_FULL not in self._flags_of[server]
-        ]
-        if with_room:
+        with_room = self._flags_of.keys() - self._saying(_Flags.DISK_FULL)
+        candidates = with_room & raft.configuration.voters & {*raft.answering}
+        if candidates:
             self._hand_over_at_us = self._runtime.now_us() + HAND_OVER_US
-            _, successor = max(with_room)
+            successor = max(candidates, key=lambda server: (raft.progress[server].match_index, server))
             self._step(TransferLeadership(successor))

@@ -246,6 +246,36 @@ async def test_a_leader_with_a_full_disk_hands_over(autojump_clock: MockClock) -
         await cluster.settle()
 
 
+@pytest.mark.usefixtures("tiny_segments")
+async def test_a_full_leader_refuses_nothing_and_hands_over_to_no_dead_server(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
+        full = await cluster.wait_leader()
+        await cluster.settle()
+        await cluster.others(full)[-1].cut_power()  # Its log is as long as any, and the highest id wins a tie.
+        await trio.sleep(2)
+        full.node.disk_space.set_attachments_lack_room(True)
+        began = trio.current_time()
+        while full.is_leader:
+            assert not any(server.node.refuses_changes for server in cluster.running)
+            assert trio.current_time() < began + 1
+            await trio.sleep(0.001)
+        await full.append(b"after")
+
+
+@pytest.mark.usefixtures("tiny_segments")
+async def test_a_dead_server_does_not_count_as_one_with_room(autojump_clock: MockClock) -> None:
+    """Changes would use up the reserve of the full server, without which the others can't even commit deletes."""
+    async with open_cluster() as cluster:
+        full, *dead, _ = cluster.others(await cluster.wait_leader())
+        await fill_up(cluster, [full])
+        for server in dead:
+            await server.cut_power()
+        await cluster.until(lambda: all(server.node.refuses_changes for server in cluster.running))
+        assert not any(server.node.disk_space.refuses_deletes for server in cluster.running)
+        await dead[0].start()
+        await cluster.until(lambda: not any(server.node.refuses_changes for server in cluster.running))
+
+
 @pytest.mark.full
 @pytest.mark.usefixtures("tiny_segments")
 async def test_changes_are_refused_while_the_disks_of_a_majority_are_full(autojump_clock: MockClock) -> None:
