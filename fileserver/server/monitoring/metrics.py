@@ -66,7 +66,7 @@ STATUS_HELP: Final = {
     "disk_wait_seconds": "How long the current flush of the log or of content has been pending; 0 if there is none.",
     "read_only": "1 if the cluster refuses changes because disks are full.",
     "memory_full": "1 if this server has too little memory for further changes.",
-    "no_room_for_small_files": "1 if small files can't leave the memory, because this server's disk is too full.",
+    "no_room_for_small_files": "1 if small files have to leave memory, and this server's disk has no room to spare.",
     "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",
     "has_backup_user": "1 if a user has the permission for backups, so that an overdue one fails the health command.",
     "fullest_quota_ratio": "The used share of the fullest quota: 1 at its limit, and 0 without quotas.",

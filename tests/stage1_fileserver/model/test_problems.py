@@ -73,7 +73,7 @@ CASES = [
     ({"disk_full": True, **disk(200, 300, free_inodes=0, inodes=2000)}, "disk_full", "with more inodes"),
     (disk(200, 300, free_inodes=0, inodes=2000), "disk_nearly_full", "and purge them if a retention rule keeps them"),
     (disk(10_000, 1_000_000), "disk_nearly_full", "10,000 of 1,000,000 MiB"),
-    ({"no_room_for_small_files": True}, "disk_nearly_full", "small files stay in memory"),
+    ({"no_room_for_small_files": True}, "disk_nearly_full", "small files have to leave memory"),
     ({"memory_full": True}, "memory_full", "refuses changes"),
     ({"memory": {"free_bytes": 191 << 20, "reserve_bytes": 128 << 20}}, "memory_nearly_full", "only 191 MiB"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),

@@ -1,4 +1,4 @@
-"""Files of 1 to 4 KiB leave the memory when any server needs that and all disks allow it, and behave as before."""
+"""Files of 1 to 4 KiB leave the memory when any server needs that and most disks allow it, and behave as before."""
 
 from __future__ import annotations
 
@@ -62,35 +62,39 @@ async def test_cold_files_and_versions_are_sealed_and_still_work(make_cluster: M
 
 @pytest.mark.slow
 @pytest.mark.linux("tmpfs")
-async def test_a_follower_with_few_inodes_stops_the_sealing(mount: Mount, make_cluster: MakeCluster) -> None:
+async def test_only_a_majority_with_few_inodes_stops_the_sealing(mount: Mount, make_cluster: MakeCluster) -> None:
     cluster = on_small_disks(mount, make_cluster(3, **ON_DISK), 200 * MIB)
     await cluster.start()
-    leader = (await cluster.statuses())[1]["leader"]
-    follower = leader % 3 + 1
 
-    async def set_inodes(count: int) -> None:
-        await trio.run_process(["mount", "-o", f"remount,nr_inodes={count}", cluster.place(follower)])
+    async def set_inodes(server_id: int, count: int) -> None:
+        async def has_looked() -> bool:
+            return (await cluster.status(server_id))["disk"]["inodes"] == count
 
-    async def has_looked() -> bool:
-        return (await cluster.statuses())[follower]["disk"]["inodes"] == 400
+        await trio.run_process(["mount", "-o", f"remount,nr_inodes={count}", cluster.place(server_id)])
+        await eventually("the server knows its disk", has_looked)
 
-    await set_inodes(400)
-    await eventually("the follower knows its disk", has_looked)
+    await set_inodes(2, 400)
+    await set_inodes(3, 400)
     with client_of(cluster) as client:
         for number in range(600):
             client.write(f"docs/{number}", b"x" + noise(number, 1500))
 
         async def has_said_so() -> bool:
             client.append("growing", b"x")
-            status = (await cluster.statuses())[follower]
-            return status["no_room_for_small_files"] and len(blobs_of(cluster, follower)) > 100
+            return (await cluster.status(3))["no_room_for_small_files"] and len(blobs_of(cluster, 3)) > 100
 
-        await eventually("the follower warns", has_said_so, poll=0.2)
+        await eventually("the server warns", has_said_so, poll=0.2)
         status, text = fs(cluster, "health")
         assert status == 0
-        assert f"small files stay in memory, because the disk of server {follower} " in text
-        assert len(blobs_of(cluster, leader)) <= 300
+        assert "small files have to leave memory, but the disk of server 3 " in text
+        assert len(blobs_of(cluster, 1)) <= 300
         client.write("large", noise(1, 200_000))
 
-        await set_inodes(4000)
+        async def has_sealed_all() -> bool:
+            client.append("growing", b"x")
+            return len(blobs_of(cluster, 1)) == len(blobs_of(cluster, 2)) == 601
+
+        await set_inodes(2, 4000)
+        await eventually("two servers have all blobs", has_sealed_all, poll=0.2)
+        await set_inodes(3, 4000)
         await until_blobs(cluster, client, 601)
