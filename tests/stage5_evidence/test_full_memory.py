@@ -244,24 +244,43 @@ def test_an_upload_of_more_than_fits_into_memory_is_never_refused_and_its_backup
         assert machine.status()["files"] == files
 
 
+def store_sealed_versioned_files(site, machine, files):
+    machine.kill()
+    machine.configure(content_memory_bytes=0)
+    machine.start()
+    fs_on(site, machine, "keep", "docs/", "--days", "30")
+    assert write_until_refused(site, machine, islice(numbered("docs"), files), 2048) == files
+    until(lambda: machine.status()["content"]["disk_bytes"] > files * 2047, 300)
+    take_snapshot_and_restart(site, machine)
+
+
+def delete_and_undo(site, machine, files):
+    last_good_version = machine.status()["version"]
+    done = site.fs(machine, "rm", "-r", "docs")
+    report(f"deleting {files - machine.status()['files']:,} files", machine)
+    assert b"too little memory to keep more deleted files" in done.stderr
+    assert 0 < machine.status()["files"] < files
+    done = site.fs(machine, "undo", "docs/", "--since", str(last_good_version + 1))
+    assert done.returncode == 0, done.stderr
+    report("the undo", machine)
+    assert machine.status()["files"] == files
+
+
 def test_deleting_a_versioned_folder_of_sealed_files_stops_in_time_to_be_undone():
     files = 25_000
     with small_cluster() as site:
         (machine,) = site.machines
-        machine.kill()
-        machine.configure(content_memory_bytes=0)
-        machine.start()
-        fs_on(site, machine, "keep", "docs/", "--days", "30")
-        assert write_until_refused(site, machine, islice(numbered("docs"), files), 2048) == files
-        until(lambda: machine.status()["content"]["disk_bytes"] > files * 2047, 300)
-        take_snapshot_and_restart(site, machine)
+        store_sealed_versioned_files(site, machine, files)
         hold_memory(machine, machine.memory_bytes - machine.used_bytes() - 78 * MIB)
-        last_good_version = machine.status()["version"]
-        done = site.fs(machine, "rm", "-r", "docs")
-        report(f"deleting {files - machine.status()['files']:,} files", machine)
-        assert b"too little memory to keep more deleted files" in done.stderr
-        assert 0 < machine.status()["files"] < files
-        done = site.fs(machine, "undo", "docs/", "--since", str(last_good_version + 1))
-        assert done.returncode == 0, done.stderr
-        report("the undo", machine)
-        assert machine.status()["files"] == files
+        delete_and_undo(site, machine, files)
+
+
+def test_a_server_accepts_writes_after_the_undo_of_a_delete_that_it_has_stopped():
+    files = 25_000
+    with small_cluster() as site:
+        (machine,) = site.machines
+        store_sealed_versioned_files(site, machine, files)
+        hold_memory(machine, machine.memory_bytes - machine.used_bytes() - 165 * MIB)
+        assert accepts_writes(site, machine)
+        delete_and_undo(site, machine, files + 1)
+        until(lambda: accepts_writes(site, machine), PATIENCE_SECONDS)

@@ -7,7 +7,8 @@ Names and tiny files are always in memory, and every server has the same ones. A
 need as much memory to start again, and its clients would go on filling the next server. So while any server has little
 memory left, clients of the cluster can only read, delete and touch files. Deletes under a retention rule take memory,
 and so does bringing those files back. So reverts and restores may use most of the reserve, or a mistake would be final.
-And such deletes of files on disk, which take the most, stop while there is still enough left to undo them.
+And such deletes of files on disk, which take the most, stop while there is still enough left to undo them, and to go on
+writing afterwards. Once writes are refused, deleting and purging is the way out, so they may use half the reserve.
 
 Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
 machine has left, while the files take clearly less than they once did. That is only an estimate, so it holds only as
@@ -43,9 +44,10 @@ RECOVERY_FRACTION: Final = 1 / 4
 """The part of the reserve that a restore or a revert must leave free. Deleting and undeleting a small file takes about
 a KiB, and the command that does it often runs on the same machine."""
 KEPT_DELETES_FRACTION: Final = 1 / 2
-_UNDO_BYTES: Final = 1600
-"""Deletes under a rule leave that part of the reserve free, and this much for each deleted file. That is what bringing
-back an S3 object takes, with its new version and its change in the history."""
+"""The part of the reserve that deletes under a rule must leave free while other changes are refused."""
+_UNDO_BYTES: Final = 2000
+"""They also leave this much for each deleted file. Bringing back an S3 object takes four fifths of that, with its new
+version and its change in the history."""
 RESUME_FACTOR: Final = 9 / 8
 RESUME_SECONDS: Final = 10
 """A refusal ends once this many reserves are free, or once the reserve itself has been free for this long."""
@@ -96,6 +98,8 @@ class MemoryWatch:
     _trim_at: float = attrs.field(default=-math.inf, init=False)
     _most_bytes: int = attrs.field(default=0, init=False)
     """The most memory that the files have taken."""
+    _reusable_bytes: float = attrs.field(default=0, init=False)
+    """What the files have given back to the process since then, as after a purge."""
     _trusted_free_bytes: int | None = attrs.field(default=None, init=False)
     """The free memory at the last refusal; None unless memory has been short since."""
     _most_cached_bytes: int = attrs.field(default=0, init=False)
@@ -112,19 +116,19 @@ class MemoryWatch:
             _log.warning("not watching how much memory is left", extra={"why": str(error)})
             return
 
-        def leaving_bytes() -> int:
-            return 0 if blobs is None else _leaving_bytes(blobs)
+        def cached_bytes() -> int:
+            return 0 if blobs is None else leaving_bytes(blobs)
 
         def measure() -> tuple[Memory, float]:
             memory = free.read()
             reserve_bytes = memory_shares.reserve_bytes(memory.total_bytes)
-            if self._trim_if_low(memory.free_bytes + leaving_bytes(), reserve_bytes):
+            if self._trim_if_low(memory.free_bytes + cached_bytes(), reserve_bytes):
                 memory = free.read()
             files_bytes = resident_bytes(store, has_disk=blobs is not None)
-            return memory, self.update(memory, files_bytes, leaving_bytes())
+            return memory, self.update(memory, files_bytes, cached_bytes())
 
         def measure_use() -> MemoryUse:
-            return memory_use(store, free.read(), leaving_bytes(), self.gateway_pid(), has_disk=blobs is not None)
+            return memory_use(store, free.read(), cached_bytes(), self.gateway_pid(), has_disk=blobs is not None)
 
         self._measure = measure
         self._measure_use = measure_use
@@ -152,9 +156,11 @@ class MemoryWatch:
         """Return whether the rest of the memory is needed to bring back this many files that rules have kept."""
         if self.free_bytes is None or self.reserve_bytes is None:
             return False
-        # Less than the reserve causes no refusal while the process has memory to use again, as after a purge.
-        usable_bytes = self.free_bytes if self.refusal is not None else max(self.free_bytes, self.reserve_bytes)
-        return usable_bytes < KEPT_DELETES_FRACTION * self.reserve_bytes + deleted_files * _UNDO_BYTES
+        if self.refusal is not None:
+            spare_bytes = self.free_bytes - KEPT_DELETES_FRACTION * self.reserve_bytes
+        else:
+            spare_bytes = max(self.free_bytes - self.reserve_bytes, 0) + self._reusable_bytes
+        return spare_bytes < deleted_files * _UNDO_BYTES
 
     def use_if_low(self) -> MemoryUse | None:
         """Return what takes the memory; None while there is plenty, or if that can't be measured."""
@@ -199,7 +205,8 @@ class MemoryWatch:
         is_short = self._is_short(self.free_bytes, reserve_bytes)
         if self.free_bytes < TOLERATED_FRACTION * (self._trusted_free_bytes or reserve_bytes):
             self._most_bytes = files_bytes
-        is_full = is_short and files_bytes >= REUSABLE_FRACTION * self._most_bytes
+        self._reusable_bytes = max(REUSABLE_FRACTION * self._most_bytes - files_bytes, 0)
+        is_full = is_short and not self._reusable_bytes
         if is_full or not is_short:
             self._trusted_free_bytes = max(self.free_bytes, 1) if is_full else None
         self.has_room_for_recovery = not is_full or self.free_bytes >= RECOVERY_FRACTION * reserve_bytes
@@ -241,10 +248,9 @@ async def _shrink(store: Store) -> None:
         store.on_corrupt_page()
 
 
-def _leaving_bytes(blobs: BlobStore) -> int:
-    """Return the content that can leave memory. A slow disk only delays that, which is no reason to refuse changes."""
-    unsaved_bytes = blobs.states.size_bytes[BlobState.UNSAVED] if blobs.writer.disk_full is None else 0
-    return blobs.cache.size_bytes + unsaved_bytes
+def leaving_bytes(blobs: BlobStore) -> int:
+    """Return the content that can leave memory. A slow or full disk only delays that, and the backlog is limited."""
+    return blobs.cache.size_bytes + blobs.states.size_bytes[BlobState.UNSAVED]
 
 
 def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:

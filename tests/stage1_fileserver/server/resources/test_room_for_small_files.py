@@ -61,8 +61,8 @@ async def test_a_quarter_of_a_disk_stays_free(
 def test_the_more_is_deleted_the_more_memory_is_left_for_undoing_it() -> None:
     watch = MemoryWatch()
     watch.update(Memory(total_bytes=512 * MIB, free_bytes=200 * MIB), 100 * MIB)
-    assert not watch.refuses_kept_deletes(50_000)
-    assert watch.refuses_kept_deletes(100_000)
+    assert not watch.refuses_kept_deletes(35_000)
+    assert watch.refuses_kept_deletes(50_000), "undoing that many would leave less than the reserve"
     assert watch.refusal is None
     watch.update(Memory(total_bytes=512 * MIB, free_bytes=80 * MIB), 200 * MIB)
     assert not watch.refuses_kept_deletes(0)
