@@ -18,6 +18,7 @@ simulated: bytes between clients and servers, messages between servers, the file
 * ``durability``: checks votes and commits, and what servers remember when they restart.
 * ``recovery``: checks that the cluster works again once faults have ended.
 * ``full_disks``: checks that disks which stay full are no dead end.
+* ``minority``: checks that servers which stay down or full don't stop the others; ``trial_client`` drives both.
 * ``run``, ``campaign``, ``shrink``: run one seed; run many; make a failing run smaller.
 * ``watcher``, ``trace``, ``diagram``: show a run as lines of text or as a drawing.
 """

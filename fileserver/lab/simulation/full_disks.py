@@ -14,26 +14,23 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from random import Random
 from typing import Final
 
-from fileserver.lab.replies import Reply, ReplyBuffer
+from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
-from fileserver.model.access.users import OPERATOR
+from fileserver.lab.simulation.trial_client import PATIENCE_US, SECOND_US, TrialClient
 from fileserver.model.errors import Reason
 from fileserver.model.health.problems import problems_of
 from fileserver.model.health.status import ServerStatus
 from statemachine.interface.options import Options
 
-SECOND_US: Final = 1_000_000
-PATIENCE_US: Final = 60 * SECOND_US
-"""How long a request is repeated while there is no leader, or while deletes have yet to free their space."""
 RETRY_US: Final = 250_000
 RECLAIMING_US: Final = 12 * SECOND_US
 TAKING_PAUSE_US: Final = 20_000
@@ -53,7 +50,6 @@ LOAD: Final = Load(
 )
 """No client of this load runs. It only makes the servers start all their background tasks."""
 
-_AUTHOR: Final = b"filler"
 _ORDER: Final = b"keyed order-17 attempt-%d append orders 2\r\n17\r\n"
 _NO_ROOM: Final = b"no room on the disk"
 _NO_ALLOWANCE: Final = Reason.ALLOWANCE_USED_UP.value.encode()
@@ -118,8 +114,7 @@ class _Trial:
         self._is_taking_space = False
         self._is_set_up = False
         self._written = 0
-        self._sign_in = b"act-as %b 0\r\n" % _AUTHOR
-        environment.consistency.updaters |= {_AUTHOR, OPERATOR}  # The model still checks each result.
+        self._client = TrialClient(environment, "on a full disk")
 
     def run(self) -> None:
         for server in self._servers:
@@ -193,13 +188,13 @@ class _Trial:
         self._demand(b"keep 1 0 %d kept/\r\n" % (10 + number))
         self._demand(b"once purger %d purge * 0 kept/%d\r\n" % (number + 1, number))
         self._demand(b"touch session/%d 1\r\n" % number, words=(b"OK", b"ERR_FILE_NOT_FOUND"))
-        self._pause(2 * SECOND_US)
+        self._client.pause(2 * SECOND_US)
         self._demand(b"read session/%d\r\n" % number, words=(b"ERR_FILE_NOT_FOUND",))
 
     def _disturb(self) -> None:
         """Start the server that has missed a round. Then stop one for the next round, or restart all."""
         self._start_all()
-        self._pause(2 * SECOND_US)
+        self._client.pause(2 * SECOND_US)
         leaders = [server for server in self._servers if server.is_leader]
         victims = self._rng.choice((leaders, [self._rng.choice(self._servers)], self._servers))
         for server in victims:
@@ -208,7 +203,7 @@ class _Trial:
             else:
                 server.crash("on a full disk", power_cut=self._rng.random() < 0.5)
         if 2 * len(victims) > len(self._servers):
-            self._pause(SECOND_US)
+            self._client.pause(SECOND_US)
             self._start_all()
 
     def _delete_under_rule(self) -> None:
@@ -222,7 +217,7 @@ class _Trial:
                 if _NO_ALLOWANCE in reply.line:
                     self._renew()
                     self._purge_long_names()
-                self._pause(SECOND_US)
+                self._client.pause(SECOND_US)
             self._demand_versions(folder)
         self._purge_long_names()
 
@@ -231,7 +226,7 @@ class _Trial:
         self._demand(b"keep 1 0 0 long/\r\n")
         for folder in range(LONG_FOLDERS):
             self._demand(b"begin\r\n", *(b"touch %b 3\r\n" % name for name in _long_names(folder)), b"commit\r\n")
-        self._pause(5 * SECOND_US)
+        self._client.pause(5 * SECOND_US)
         if self._removal is _Removal.NEGLECTED_EXPIRY:
             for _ in range(NEGLECTED_RENEWALS):
                 if self._ask(*self._renewal()).word != b"OK":
@@ -240,7 +235,7 @@ class _Trial:
         for folder in range(LONG_FOLDERS):
             self._demand_versions(folder)
         self._purge_long_names()
-        self._pause(RECLAIMING_US)
+        self._client.pause(RECLAIMING_US)
         for _ in range(3 * RENEWALS_PER_ROUND):
             self._renew()
 
@@ -263,10 +258,10 @@ class _Trial:
             advice = " ".join(problem.advice for problem in problems_of(status))
             if found := _ADVISED_MIB.search(advice):
                 server.disk.space_bytes = server.disk.used_bytes() + (int(found[1]) << 20)
-        self._pause(RECLAIMING_US)
+        self._client.pause(RECLAIMING_US)
 
     def _change_users(self) -> None:
-        self._sign_in = AS_OPERATOR
+        self._client.sign_in = AS_OPERATOR
         self._demand(b"once admin 1 add-user root 6\r\nadmin \r\n")
         self._demand(b"once admin 2 add-user guest 5\r\nread \r\n")
         self._demand(b"once admin 3 remove-user guest\r\n")
@@ -291,7 +286,7 @@ class _Trial:
         self._written += 1
         reply = self._ask(self._write(b"bulk/%d" % self._written, self._filling.value))
         if reply.word != b"OK":
-            self._pause(SECOND_US)
+            self._client.pause(SECOND_US)
         return reply.word == b"OK"
 
     def _demand(self, *requests: bytes, words: tuple[bytes, ...] = (b"OK",)) -> Reply:
@@ -306,30 +301,15 @@ class _Trial:
             if not may_pass or self._loop.now_us >= deadline_us:
                 what = requests[-2:][0][:40]
                 raise Violation(f"on disks that fill with {self._filling.name}, {what!r} gets {reply.line!r}")
-            self._pause(RETRY_US)
+            self._client.pause(RETRY_US)
         return reply
 
     def _ask(self, *requests: bytes) -> Reply:
         """Send requests to any running server, and return the last reply."""
         server = self._rng.choice([server for server in self._servers if server.up])
-        buffer = ReplyBuffer()
-        replies: list[Reply] = []
+        return self._client.ask(server, *requests)[-1]
 
-        def receive(data: bytes) -> None:
-            buffer.feed(data)
-            replies.extend(iter(buffer.next, None))
-
-        connection = server.connect(receive, is_relayed=True)
-        silence = f"server {server.server_id} doesn't answer"
-        server.soon(lambda: server.receive_from_client(connection, self._sign_in))
-        self._wait(lambda: bool(replies), silence)
-        if replies[0].word == b"OK":
-            server.soon(lambda: server.receive_from_client(connection, b"".join(requests)))
-            self._wait(lambda: len(replies) > len(requests), silence)
-        server.soon(lambda: server.disconnect(connection))
-        return replies[-1]
-
-    # Servers and time
+    # Servers
 
     def _start_all(self) -> None:
         for server in self._servers:
@@ -337,10 +317,3 @@ class _Trial:
                 server.start()
             if not server.up:
                 raise Violation(f"server {server.server_id} doesn't start on a full disk")
-
-    def _pause(self, duration_us: int) -> None:
-        self._loop.run_until(self._loop.now_us + duration_us)
-
-    def _wait(self, is_done: Callable[[], bool], failure: str) -> None:
-        if not self._loop.run_while(lambda: not is_done(), self._loop.now_us + PATIENCE_US):
-            raise Violation(f"{failure} on a full disk")

@@ -291,6 +291,8 @@ class RunOptions:
     """The links on which the cluster has to stay live after its recovery."""
     fills_disks: bool = False
     """Whether the run ends with a cluster whose disks fill up and stay full."""
+    fails_minority: bool = False
+    """Whether the run ends with a cluster that is short of memory, and whose minority fails for a long time."""
     blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen
     blob_bytes: int = BLOB_BYTES_MAX
     """How much of an upload goes into each blob."""

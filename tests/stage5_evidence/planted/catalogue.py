@@ -26,6 +26,7 @@ from tests.stage5_evidence.planted import (
     meetings,
     membership,
     messages,
+    minority,
     mounts,
     moves,
     multipart,
@@ -47,6 +48,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
     name_of(bug): bug
     for module in (
         messages,
+        minority,
         links,
         disk,
         application,

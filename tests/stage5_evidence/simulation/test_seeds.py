@@ -148,7 +148,7 @@ def test_undos_spare_the_changes_of_others(conditions: str) -> None:
 
 @pytest.mark.parametrize("seed", first(2, range(1_000, 1_006)))
 def test_undos_among_the_clients_and_faults_of_a_seed(seed: int) -> None:
-    values = settings.parse("undoers=1 fills-disks=no bad-links=none")
+    values = settings.parse("undoers=1 fills-disks=no fails-minority=no bad-links=none")
     outcome = run(Trial(seed=seed, duration_us=20 * SECOND_US, values=values))
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
@@ -181,6 +181,13 @@ def test_requests_overlap_between_distant_servers_under_faults(sites: Sites) -> 
     answered = [each for each in simulation.environment.history if each.reply and each.request.name == RACED_FILE]
     overlaps = sum(later.request.called_us < earlier.returned_us for earlier, later in pairwise(answered))
     assert overlaps > len(answered) / 2
+
+
+@pytest.mark.parametrize("seed", first(1, range(2, 10)))
+def test_a_minority_does_not_stop_the_cluster(seed: int) -> None:
+    values = USUAL | settings.parse("faults=none fails-minority=yes")
+    outcome = run(Trial(seed=seed, duration_us=SECOND_US, values=values))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
 @pytest.mark.parametrize("kind", BadLink)

@@ -81,6 +81,8 @@ FIRST_SEED_WITH_MARKS: Final = 100
 FULL_DISKS: Final = 0.1
 FIRST_SEED_WITH_FULL_DISKS: Final = 100
 """This share of the runs, from this seed on, ends with disks that stay full."""
+FAILING_MINORITY: Final = 0.1
+"""This share of the same runs ends with a minority that fails for a long time."""
 UNDOERS: Final = 0.2
 FIRST_SEED_WITH_UNDOERS: Final = 100
 """In this share of the runs without thousands of files, from this seed on, a program undoes the changes of others."""
@@ -251,6 +253,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("packs-files", _Part.OPTIONS, "packs_files", _YesOrNo()),
         Setting("old-majority", _Part.OPTIONS, "old_majority", _YesOrNo()),
         Setting("fills-disks", _Part.OPTIONS, "fills_disks", _YesOrNo()),
+        Setting("fails-minority", _Part.OPTIONS, "fails_minority", _YesOrNo()),
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
         Setting("max-file-bytes", _Part.OPTIONS, "max_file_bytes", _Whole(1_000_000, 1 << 30)),
@@ -410,8 +413,11 @@ def _with_tcp(options: RunOptions, seed: int) -> RunOptions:
 
 
 def _with_full_disks(options: RunOptions, seed: int) -> RunOptions:
-    fills_disks = seed >= FIRST_SEED_WITH_FULL_DISKS and Random(f"full disks at the end {seed}").random() < FULL_DISKS
-    return attrs.evolve(options, fills_disks=fills_disks)
+    if seed < FIRST_SEED_WITH_FULL_DISKS:
+        return options
+    fills_disks = Random(f"full disks at the end {seed}").random() < FULL_DISKS
+    fails_minority = Random(f"failing minority at the end {seed}").random() < FAILING_MINORITY
+    return attrs.evolve(options, fills_disks=fills_disks, fails_minority=fails_minority)
 
 
 def _with_keys(load: Load, seed: int) -> Load:
