@@ -26,7 +26,7 @@ from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.content.blobs import BlobId
 from fileserver.model.content.contents import size_of
 from fileserver.model.files import StoredFile, as_file, attributes_bytes
-from fileserver.server.blobs.directory import SCRUB_SCHEDULE_NAME
+from fileserver.server.blobs.directory import DAMAGE_LIST_NAME, SCRUB_SCHEDULE_NAME
 from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RECORDS, RULES, USERS
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE
@@ -63,7 +63,9 @@ REPAIRED_US = 15_000_000
 """How long a pass of the scrubber may take, or the pause before it."""
 SNAPSHOTS_MAX = 6
 """Two, and those that a power cut or a disk error kept from being deleted: the next one that is made removes them."""
-FIXED_NAMES = frozenset({LOCK_NAME, SCRUB_SCHEDULE_NAME, CLOCK_NAME, LOG_END_NAME, SCHEDULE_NAME, *reserve.NAMES})
+FIXED_NAMES = frozenset(
+    {LOCK_NAME, DAMAGE_LIST_NAME, SCRUB_SCHEDULE_NAME, CLOCK_NAME, LOG_END_NAME, SCHEDULE_NAME, *reserve.NAMES}
+)
 """A healthy server may have each of these files, however short its log is."""
 RECYCLED_MAX = SPARES_MAX + 1
 """The spare segments, and the file that is prepared as the next segment."""

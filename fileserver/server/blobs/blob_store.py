@@ -107,7 +107,9 @@ class BlobStore:
         workers = [self.reader.run] * READERS + [self.fetcher.run] * FETCHERS + [self.fetcher.run_bundles]
         spares = [partial(self.fetcher.run, is_spare=True)] * SPARE_FETCHERS
         retry = partial(self.fetcher.retry, self.options.repair_pause_us)
-        return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry, *workers, *spares
+        remember_damage = partial(self.scrubber.remember_damage, self.writer.damage_changed)
+        singles = self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry
+        return *singles, *workers, *spares, remember_damage
 
     def turn(self) -> None:
         """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""

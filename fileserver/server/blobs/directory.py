@@ -25,6 +25,7 @@ from fileserver.host.blob_format import (
 )
 from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
 from fileserver.model.versions import BLOB_FOLDERS_SINCE
+from fileserver.server.blobs.damage_list import DamageList
 from fileserver.store.content.blob_counts import BlobCounts
 from raftnode.disk_tasks.scrub_schedule import ScrubSchedule
 from raftnode.runtime import Runtime
@@ -36,6 +37,7 @@ WRITTEN_TOGETHER_MAX: Final = 8
 """Each blob takes one of the few file descriptors that clients can't use up."""
 _TEMPORARY_NAMES: Final = ("next.tmp", *(f"next-{number}.tmp" for number in range(1, WRITTEN_TOGETHER_MAX)))
 SCRUB_SCHEDULE_NAME: Final = "scrub"
+DAMAGE_LIST_NAME: Final = "damaged-content"
 
 
 class BlobDirectory:
@@ -238,6 +240,10 @@ class BlobDirectory:
     def scrub_schedule(self, period_us: int, runtime: Runtime) -> ScrubSchedule:
         """Return the scrubber's schedule, whose file is beside the directory. This doesn't block."""
         return ScrubSchedule(self._filesystem, self.path.with_name(SCRUB_SCHEDULE_NAME), period_us, runtime)
+
+    def damage_list(self, runtime: Runtime) -> DamageList:
+        """Return the list of damaged blobs, whose file is beside the directory. This doesn't block."""
+        return DamageList(self._filesystem, self.path.with_name(DAMAGE_LIST_NAME), runtime)
 
 
 def _paths_among(directory: Path, names: list[str], wanted: Iterable[str]) -> list[Path]:

@@ -15,6 +15,7 @@ import attrs
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.batching import BatchLimits
 from fileserver.server.blobs.cache import BlobCache
+from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
@@ -31,6 +32,7 @@ FILE_BYTES_MIN: Final = 64 << 10
 _PRESENCE_US: Final = 3600_000_000
 _REPORTED_AT_ONCE: Final = 100
 _CHECKED_AT_ONCE: Final = 32
+_RECHECKED_AT_ONCE: Final = BatchLimits(_CHECKED_AT_ONCE, _CHECKED_AT_ONCE * FILE_BYTES_MIN)
 _REPAIRS_MAX: Final = 50_000
 """Each pending repair takes memory, and a lost directory needs one for every blob."""
 
@@ -68,6 +70,15 @@ class Scrubber:
             await self._check_presence()
             self.has_checked_presence = True
             await self._follow(schedule, until_us=self._runtime.now_us() + presence_us)
+
+    async def remember_damage(self, changed: Condition) -> None:
+        """Check the blobs that were damaged before a restart, and keep that list up to date until cancelled."""
+        damage_list = self._directory.damage_list(self._runtime)
+        if self._states.saved and (ids := await damage_list.load()):
+            await self._catch_up()
+            for batch in _RECHECKED_AT_ONCE.split(ids, _counted_bytes):
+                await self._check(blob_id for blob_id in batch if blob_id in self._states.saved)
+        await damage_list.keep_saved(self._states, changed)
 
     async def _follow(self, schedule: ScrubSchedule, until_us: int) -> None:
         while self._runtime.now_us() < until_us:

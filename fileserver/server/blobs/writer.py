@@ -91,6 +91,7 @@ class BlobWriter:
     damage_count: int = attrs.field(default=0, init=False)
     """How many damaged or missing files have been found since the start."""
     repair_count: int = attrs.field(default=0, init=False)
+    damage_changed: Condition = attrs.field(init=False)
     timer: DiskTimer = attrs.field(init=False)
     _table: BlobTable = attrs.field(init=False)
     _unused: BlobHeap = attrs.field(init=False)
@@ -105,6 +106,7 @@ class BlobWriter:
     _progress: Condition = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.damage_changed = Condition(self._runtime)
         self.timer = DiskTimer(self._runtime)
         self._table = self._store.sealer.table
         self._unused = BlobHeap(self._table.unknown_among(self._states.saved))
@@ -119,6 +121,8 @@ class BlobWriter:
     def apply(self, event: Trigger, blob_id: BlobId) -> bool:
         """Change a blob's state, and do what follows from that. Return False if the event changes nothing."""
         old = self._states.apply(event, blob_id)
+        if old is BlobState.DAMAGED:
+            self.damage_changed.notify_all()
         if old is BlobState.DAMAGED and self._states.has(blob_id):
             self.repair_count += 1
             self._say("content repaired", path=str(self._directory.path_of(blob_id)))
@@ -168,6 +172,7 @@ class BlobWriter:
         """Replace a blob's file if a failed read or fetch makes the blob damaged."""
         if self.apply(event, blob.id):
             self.damage_count += 1
+            self.damage_changed.notify_all()
             self._say("content is damaged: fetching it again", path=str(self._directory.path_of(blob.id)), why=why)
             if blob.is_in_memory:
                 self.add(blob)

@@ -68,6 +68,28 @@ def test_health_fails_while_no_server_can_repair_a_file():
 
 
 @pytest.mark.slow
+def test_a_restart_does_not_hide_known_damage():
+    with cluster() as servers, Client(servers.servers, timeout_seconds=5) as client:
+        client.write("scan.pdf", os.urandom(1 << 20))
+        servers.stop()
+        (path,) = servers.directory.glob("server-1/content/**/*.blob")
+        intact = path.read_bytes()
+        path.write_bytes(intact[:5000] + b"corrupt" + intact[5007:])
+        servers.restart()
+        with pytest.raises(ClientError):
+            client.read("scan.pdf")
+        servers.stop()
+        servers.restart()
+        eventually(lambda: health(servers)[0] == 4, "health has forgotten the damage")
+
+        servers.stop()
+        path.write_bytes(intact)
+        servers.restart()
+        eventually(lambda: not (servers.directory / "server-1/damaged-content").exists(), "the list stays")
+        assert health(servers)[0] == 0
+
+
+@pytest.mark.slow
 @pytest.mark.linux("/proc")
 def test_health_fails_while_a_gateway_hangs():
     with cluster() as servers:
