@@ -74,8 +74,6 @@ class PrivateStatemachine(BuildHookInterface):
         for package, place in (("fileserver", "."), ("raftnode", "."), ("statemachine", "raftnode")):
             for path in sorted(Path(self.root, package).rglob("*.py")):  # The order ends up in the wheel.
                 name = path.relative_to(self.root)
-                if self.build_config.path_is_excluded(name.as_posix()):  # `force_include` would override that.
-                    continue
                 copy = Path(self.adapted.name, name)
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 copy.write_text(IMPORT.sub(r"\1raftnode.statemachine", path.read_text("utf-8")), "utf-8")

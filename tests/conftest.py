@@ -92,7 +92,7 @@ def pytest_collection() -> Iterator[None]:
 def pytest_collection_finish() -> None:
     """Generate the model's methods now. Otherwise counts of lines and memory would depend on the order of the tests."""
     for name, module in [*sys.modules.items()]:
-        for member in [*vars(module).values()] if name.startswith("fileserver.") else ():
+        for member in [*vars(module).values()] if name.startswith(("fileserver.", "lab.")) else ():
             if isinstance(member, type):
                 attrs.has(member)
 

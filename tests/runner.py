@@ -192,7 +192,7 @@ def evidence_steps(workers: int, pytest_options: list[str], sample: int | None) 
     # With their low priority, these tests get hardly any processor time while the scenarios run.
     patience = ("--timeout=3600", "-o", "faulthandler_timeout=3700")
     computing = pytest_command(min(workers, 2), "--dist=worksteal", *patience, "-m", "computing", *options)
-    simulation = ["fileserver.cli", "simulate", "--first-seed", str(first), "--seeds", str(count)]
+    simulation = ["lab.cli", "simulate", "--first-seed", str(first), "--seeds", str(count)]
     return [
         Step("pytest: evidence", waiting, variables),
         Step("pytest: planted bugs, seeds and crash images", computing, variables, is_in_background=True),

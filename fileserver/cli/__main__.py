@@ -16,7 +16,6 @@ import sys
 import threading
 from functools import partial
 from importlib import import_module
-from pathlib import Path
 from typing import Final, NoReturn
 
 from fileserver.host.process.exit_status import Exit
@@ -28,14 +27,7 @@ PROGRAMS: Final = {
     "start_cluster": "Start a cluster on this machine.",
     "fileserver": "Set up, run or repair one server.",
     "fs": "Read and write files, and operate a cluster.",
-    "bench": "Measure the speed of a cluster.",
-    "simulate": "Test a simulated cluster with random faults.",
-    "torture": "Test a cluster of real processes with random faults.",
 }
-LAB: Final = frozenset({"bench", "simulate", "torture"})
-"""Programs that test and measure the file server. Only a checkout has them."""
-_LINUX_ONLY: Final = frozenset({"bench", "torture"})
-"""These depend on /proc, on other processes' CPU clocks and on namespaces."""
 _TASKS: Final = frozenset({"init", "join", "check", "recover"})
 """The commands of ``bin/fileserver`` that run no server. Their exit status 0 means that they have finished."""
 
@@ -43,59 +35,56 @@ _TASKS: Final = frozenset({"init", "join", "check", "recover"})
 def main() -> None:
     """Run the program that the first argument names."""
     name = sys.argv.pop(1) if len(sys.argv) > 1 else ""
-    if name in _available_programs():
+    if name in PROGRAMS:
         run(name, as_typed(f"bin/{name}"))
-    elif name in LAB:
-        print(f"{name} isn't installed with the package; run bin/{name} in a checkout of Quintet", file=sys.stderr)
-        sys.exit(Exit.UNUSABLE)
     elif name in {"-h", "--help"}:
         print(_usage())
     else:
         problem = f"there is no program {name!r}" if name else "name a program"
-        print(f"{_usage()}\n\nError: {problem}", file=sys.stderr)
-        sys.exit(Exit.UNUSABLE)
-
-
-def _available_programs() -> list[str]:
-    has_lab = (Path(__file__).parents[1] / "lab/__init__.py").exists()
-    return [name for name in PROGRAMS if has_lab or name not in LAB]
+        refuse(f"{_usage()}\n\nError: {problem}")
 
 
 def _usage() -> str:
-    programs = "".join(f"  {name:15}{PROGRAMS[name]}\n" for name in _available_programs())
+    programs = "".join(f"  {name:15}{purpose}\n" for name, purpose in PROGRAMS.items())
     return (
         f"Usage: python -m fileserver PROGRAM [ARGUMENT]...\n\nPrograms:\n{programs}\nEach program has its own --help."
     )
 
 
+def refuse(why: str) -> NoReturn:
+    """Exit without running a program."""
+    print(why, file=sys.stderr)
+    sys.exit(Exit.UNUSABLE)
+
+
 def run(name: str, typed_name: str) -> None:
     """Load and run a program. Its help shows ``typed_name``, the command that the user has typed."""
-    refusal = support.needs_unix(typed_name)
-    if name in _LINUX_ONLY and {"-h", "--help", "--version"}.isdisjoint(sys.argv[1:]):
-        refusal = support.needs_linux(typed_name)
-    if refusal and name != "fs":
-        print(refusal, file=sys.stderr)
-        sys.exit(Exit.UNUSABLE)
+    if name != "fs" and (refusal := support.needs_unix(typed_name)):
+        refuse(refusal)
     if name == "start_cluster" or (name == "fileserver" and _TASKS.isdisjoint(sys.argv[1:2])):
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, lambda *_: os._exit(0))
-    at_interrupt = signal.getsignal(signal.SIGINT)
-    # Background jobs of scripts are started with SIGINT ignored, and it must stay ignored.
-    if at_interrupt is signal.default_int_handler:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
-    package = "fileserver.lab.cli" if name in LAB else "fileserver.cli"
-    with lasting_objects():
-        program = import_module(f"{package}.{name}")
-    atexit.register(gc.freeze)  # The exiting interpreter would search all that was created since for garbage.
-    signal.signal(signal.SIGINT, at_interrupt)
     try:
-        program.main(prog_name=typed_name)
+        launch(f"fileserver.cli.{name}", typed_name)
     except SystemExit as end:
         if name != "fs" or end.code or threading.active_count() > 1:
             raise
     else:
         return
     _exit_quickly()  # Only now have the exception's frames released their files.
+
+
+def launch(module: str, typed_name: str) -> None:
+    """Import a program's module, and call its ``main``."""
+    at_interrupt = signal.getsignal(signal.SIGINT)
+    # Background jobs of scripts are started with SIGINT ignored, and it must stay ignored.
+    if at_interrupt is signal.default_int_handler:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+    with lasting_objects():
+        program = import_module(module)
+    atexit.register(gc.freeze)  # The exiting interpreter would search all that was created since for garbage.
+    signal.signal(signal.SIGINT, at_interrupt)
+    program.main(prog_name=typed_name)
 
 
 def _exit_quickly() -> NoReturn:

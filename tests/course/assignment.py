@@ -25,6 +25,7 @@ COPIED = (
     "requirements.lock",
     *(f"bin/{name}" for name in ("_bootstrap", "_make_environment.py", "fileserver", "fs", "grade", "start_cluster")),
     "fileserver",
+    "lab",
     "raftnode",
     "statemachine",
     "tests/course/checks",

@@ -85,7 +85,7 @@ class Story(TextIOBase):
     def diagram(self, title: str) -> str:
         """Return an HTML page."""
         # The following modules take a second to import, and need the student's store.
-        from fileserver.lab.simulation.diagram import Recording, draw  # noqa: PLC0415
+        from lab.simulation.diagram import Recording, draw  # noqa: PLC0415
         from raftnode.network import codec  # noqa: PLC0415
 
         recording = Recording(self._flights[0][0] if len(self._flights) == _ARROWS_MAX else 0)

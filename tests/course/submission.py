@@ -27,7 +27,7 @@ def grade_submission(directory: Path, arguments: Sequence[str]) -> int:
     with TemporaryDirectory(prefix="quintet-grade-") as temporary:
         copy = Path(temporary, "copy")
         if is_copy:
-            for name in ("fileserver", "raftnode", "statemachine", "tests"):
+            for name in ("fileserver", "lab", "raftnode", "statemachine", "tests"):
                 shutil.copytree(ROOT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
         else:
             from tests.course.assignment import write  # noqa: PLC0415 - a copy doesn't have it

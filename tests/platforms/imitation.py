@@ -20,7 +20,7 @@ import termios
 import time
 from importlib.machinery import PathFinder
 
-_OUR_PACKAGES = ("fileserver", "raftnode", "statemachine", "tests")
+_OUR_PACKAGES = ("fileserver", "lab", "raftnode", "statemachine", "tests")
 _MISSING_NAMES = {
     os: """
         fdatasync posix_fallocate posix_fadvise O_DIRECT O_PATH O_TMPFILE O_NOATIME RWF_DSYNC RWF_NOWAIT memfd_create

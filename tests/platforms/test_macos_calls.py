@@ -18,7 +18,6 @@ from types import SimpleNamespace
 import pytest
 
 from fileserver import testing
-from fileserver.cli.__main__ import run
 from fileserver.client import Client
 from fileserver.client.drivers.system import SocketChannel
 from fileserver.config import Address
@@ -28,6 +27,7 @@ from fileserver.platforms import inspection, machine, server_sockets, support
 from fileserver.server.directory import pidfile
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.memory_watch import MemoryWatch
+from lab.cli.__main__ import run
 from raftnode import portable
 from raftnode.eventloop.polling import WRITABLE, SelectorPoller
 from tests.course import isolation

@@ -170,7 +170,6 @@ def test_the_help_loads_every_command(fs):
         "fs refresh",
         "start_cluster",
         "fileserver init",
-        "bench",
     ],
 )
 def test_what_windows_lacks_is_refused_in_one_line(windows, tmp_path, line):

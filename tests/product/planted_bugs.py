@@ -19,7 +19,7 @@ import click
 
 from tests.support.clusters import ROOT, program_environment
 
-PACKAGES = ("fileserver", "raftnode", "statemachine")
+PACKAGES = ("fileserver", "lab", "raftnode", "statemachine")
 _PATIENCE_SECONDS = os.environ.get("PRODUCT_PATIENCE", "30")
 
 

@@ -35,7 +35,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A fresh checkout whose environment was made by two first runs at the same time. The second one waited."""
     root = tmp_path_factory.mktemp("bootstrap") / "a checkout"
     root.mkdir()
-    for name in ("bin", "fileserver", "raftnode", "statemachine"):
+    for name in ("bin", "fileserver", "lab", "raftnode", "statemachine"):
         shutil.copytree(ROOT / name, root / name, ignore=BYTECODE)
     for name in ("pyproject.toml", "requirements.lock", "requirements-dev.lock"):
         shutil.copy(ROOT / name, root / name)

@@ -14,7 +14,7 @@ import pytest
 
 from tests.runner import ROOT
 
-PACKAGES = ("fileserver", "raftnode", "statemachine")
+PACKAGES = ("fileserver", "lab", "raftnode", "statemachine")
 DESIGNS = (ROOT / "ARCHITECTURE.md", *ROOT.glob("fileserver/**/README.md"))
 DOCUMENTS = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "tests/README.md", *DESIGNS})
 

@@ -87,14 +87,12 @@ def programs_in(directory: Path) -> set[str]:
 
 
 def check_only_the_product(environment: Path) -> None:
-    """Check that the lab isn't installed, and that the launcher says where to find it."""
+    """Check that the lab isn't installed."""
     assert programs_in(environment / "bin") == PROGRAMS
     (package,) = environment.glob("lib/*/site-packages/fileserver")
-    assert not (package / "lab").exists()
+    assert not package.with_name("lab").exists()
     launcher = environment / "bin" / "python", "-m", "fileserver"
     assert re.findall(r"(?m)^  (\w+)", run(*launcher, "--help")) == ["start_cluster", "fileserver", "fs"]
-    done = subprocess.run([*launcher, "bench"], env=ENVIRONMENT, cwd="/", capture_output=True, text=True, check=False)
-    assert (done.returncode, "run bin/bench in a checkout" in done.stderr) == (2, True)
 
 
 def check_first_screen(environment: Path, directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""Imports point one way: fileserver -> raftnode -> statemachine, and within these from folder to folder."""
+"""Imports point one way: lab -> fileserver -> raftnode -> statemachine, and within these from folder to folder."""
 
 import ast
 import sys
@@ -12,7 +12,7 @@ import pytest
 pytestmark = pytest.mark.full
 
 ROOT = Path(__file__).resolve().parents[2]
-LAYERS = ("statemachine", "raftnode", "fileserver")
+LAYERS = ("statemachine", "raftnode", "fileserver", "lab")
 """Each may import itself and those before it."""
 FOLDERS = {
     "fileserver": (
@@ -36,7 +36,6 @@ FOLDERS = {
         "testing",
         "pytest_plugin",
         "cli",
-        "lab",
     ),
     "fileserver.config": (
         "addresses",
@@ -245,7 +244,9 @@ def test_the_two_processes_share_only_what_is_below_them() -> None:
 
 def test_programs_use_only_the_public_interface_of_the_client() -> None:
     private = ("fileserver.client.core.", "fileserver.client.drivers.")
-    found = findings("fileserver", lambda name: not f"{name}.".startswith(private))
+    found = [
+        each for top in ("fileserver", "lab") for each in findings(top, lambda it: not f"{it}.".startswith(private))
+    ]
     assert [each for each in found if "client/sync/" in each or not each.startswith("fileserver/client/")] == []
 
 
@@ -307,5 +308,5 @@ def test_raftnode_knows_nothing_of_programs() -> None:
 
 
 def test_only_the_programs_use_the_command_line_library() -> None:
-    found = [each for each in findings("fileserver", lambda name: name != "click") if "/cli/" not in each]
-    assert found == []
+    found = [each for top in ("fileserver", "lab") for each in findings(top, lambda name: name != "click")]
+    assert [each for each in found if "/cli/" not in each] == []

@@ -70,7 +70,15 @@ def text_of(path: Path) -> str:
 
 @pytest.mark.parametrize(
     "pattern",
-    ["*.md", "docs/**/*.md", "deploy/**/*.yml", "fileserver/**/*.py", "fileserver/**/*.js", "raftnode/**/*.py"],
+    [
+        "*.md",
+        "docs/**/*.md",
+        "deploy/**/*.yml",
+        "fileserver/**/*.py",
+        "fileserver/**/*.js",
+        "lab/**/*.py",
+        "raftnode/**/*.py",
+    ],
 )
 def test_the_named_commands_exist(pattern: str) -> None:
     paths = sorted({*ROOT.glob(pattern)} - {ADDS_COMMANDS})

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from fileserver.lab.simulation.raft_invariants import InvariantChecker
+from lab.simulation.raft_invariants import InvariantChecker
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import (
     ChangeMembers,

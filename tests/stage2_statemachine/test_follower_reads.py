@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.lab.simulation.raft_invariants import InvariantChecker
+from lab.simulation.raft_invariants import InvariantChecker
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import HardState, ReadBarrier, Receive, Stretch
 from statemachine.interface.messages import ReadIndex, ReadIndexResult, TimeoutNow

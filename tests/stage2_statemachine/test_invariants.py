@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from fileserver.lab.simulation.raft_invariants import InvariantChecker, InvariantViolation
+from lab.simulation.raft_invariants import InvariantChecker, InvariantViolation
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import SnapshotInstalled, SnapshotTaken, Timeout
 from statemachine.interface.messages import AppendEntries, InstallSnapshot, Message, RequestVoteResult

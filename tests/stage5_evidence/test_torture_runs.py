@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fileserver.lab.torture.network import namespaces
+from lab.torture.network import namespaces
 from tests.stage5_evidence.torturing import torture
 from tests.support.clusters import eventually, program_command, program_environment
 from tests.support.mounts import require_mounts

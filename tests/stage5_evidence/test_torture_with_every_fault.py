@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.lab.linearizability.checker import check
+from lab.linearizability.checker import check
 from tests.stage5_evidence.torturing import ALL_KINDS, RUN_SECONDS, answered_in, kinds_in, left_out, torture
 from tests.support.history_files import load_history
 

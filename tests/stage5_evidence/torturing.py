@@ -6,7 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from fileserver.lab.torture.injection.plan import FaultKind
+from lab.torture.injection.plan import FaultKind
 from tests.support.clusters import program_command, program_environment
 
 RUN_SECONDS = 260.0

@@ -14,7 +14,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from fileserver.client import Client
-from fileserver.lab.bench.local import children_of
+from lab.bench.local import children_of
 from tests.support.clusters import ROOT, ProcessCluster
 
 OBJECT = "/b/shared/small"

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 
 from botocore.credentials import Credentials
 
-from fileserver.lab.bench.cpu import cpu_us
+from lab.bench.cpu import cpu_us
 from tests.stage6_speed.signed_load import CONTENT, Gateway, running_gateway
 
 ROUNDS = 25

@@ -18,17 +18,17 @@ from typing import Any
 import pytest
 import trio
 
-from fileserver.lab.simulation.checks.requests import Request
-from fileserver.lab.simulation.cluster.disks import TimedDisk
-from fileserver.lab.simulation.cluster.network import LinkQuality
-from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
-from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.cluster.simulated_disk import Survival
-from fileserver.lab.simulation.cluster.tcp import Channel
-from fileserver.lab.simulation.options import Load, RunOptions
-from fileserver.lab.simulation.simulation import Simulation
 from fileserver.model.commands import Write
 from fileserver.server.alone import serve_alone
+from lab.simulation.checks.requests import Request
+from lab.simulation.cluster.disks import TimedDisk
+from lab.simulation.cluster.network import LinkQuality
+from lab.simulation.cluster.runtime import SimulatedRuntime
+from lab.simulation.cluster.server import SimulatedServer
+from lab.simulation.cluster.simulated_disk import Survival
+from lab.simulation.cluster.tcp import Channel
+from lab.simulation.options import Load, RunOptions
+from lab.simulation.simulation import Simulation
 from raftnode.eventloop import loop as event_loop
 from raftnode.eventloop.polling import make_poller
 from raftnode.network.codec import decode

@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from fileserver.lab.bench.measurements.growth import GROWTH
-from fileserver.lab.bench.measurements.put import put
-from fileserver.lab.bench.measurements.rounds import MeasureOptions
+from lab.bench.measurements.growth import GROWTH
+from lab.bench.measurements.put import put
+from lab.bench.measurements.rounds import MeasureOptions
 
 pytestmark = [pytest.mark.evidence, pytest.mark.alone]
 

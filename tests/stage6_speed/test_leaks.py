@@ -18,7 +18,7 @@ from uuid import uuid4
 import pytest
 
 from fileserver.client.core import request_ids
-from fileserver.lab.bench.local import children_of
+from lab.bench.local import children_of
 from tests.support.checkouts import ROOT
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Machine, Site

@@ -12,7 +12,7 @@ LOCKS = {"runtime": "requirements.lock", "dev": "requirements-dev.lock"}
 def small_checkout(root: Path) -> Path:
     """Make a checkout that has the real scripts and code, and requires no packages."""
     shutil.copytree(ROOT / "bin", root / "bin", ignore=shutil.ignore_patterns("__pycache__"))
-    for package in ("fileserver", "raftnode", "statemachine"):
+    for package in ("fileserver", "lab", "raftnode", "statemachine"):
         (root / package).symlink_to(ROOT / package)
     for name in LOCKS.values():
         (root / name).write_text("# nothing\n")

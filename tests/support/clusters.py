@@ -27,6 +27,7 @@ from fileserver.local_cluster.readiness import why_no_running_leader
 from fileserver.model.health.problems import awaiting_upgrade
 from tests.support import ports
 from tests.support.line_client import connected
+from tests.support.programs import package_of
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
 PREVIOUS_RELEASE: Final = "896f3bec"
@@ -77,7 +78,7 @@ def program_environment(checkout: Path = ROOT) -> dict[str, str]:
 
 def program_command(name: str, *arguments: str | Path | int) -> list[str]:
     """Return the command line that runs one of the programs in bin/ with this Python."""
-    return [sys.executable, "-P", "-m", "fileserver.cli", name, *map(str, arguments)]
+    return [sys.executable, "-P", "-m", package_of(name), name, *map(str, arguments)]
 
 
 def run_program(name: str, *arguments: str | Path | int) -> subprocess.CompletedProcess[str]:

@@ -58,6 +58,7 @@ TEMPLATE_NAME: Final = "fork-template"
 
 _ROOT: Final = Path(__file__).resolve().parents[2]
 _READ_AT_START: Final = re.compile(r"LANG|LC_|LD_|MALLOC_|TZ|PYTHON(?!PATH|SAFEPATH|UNBUFFERED|DONTWRITEBYTECODE)")
+_OUR_PROGRAMS: Final = ("-m fileserver.", "-m lab.")
 _STARTERS: Final = re.compile(r"\b(cli[. ](fileserver|start_cluster|bench))\b")
 """Matches the commands of programs that start others."""
 _LIMITS: Final = (resource.RLIMIT_NOFILE, resource.RLIMIT_AS, resource.RLIMIT_DATA, resource.RLIMIT_FSIZE)
@@ -115,7 +116,7 @@ def _divert(*, may_start_templates: bool) -> None:
         if (
             os.getpid() != owner
             or python != sys.executable
-            or not " ".join(arguments).startswith("-m " if _ANY_MODULE in environment else "-m fileserver.")
+            or not " ".join(arguments).startswith("-m " if _ANY_MODULE in environment else _OUR_PROGRAMS)
             or (group, groups, user, before_exec) != (None, None, None, None)
             or _settings(environment) != usual_settings
         ):

@@ -1,4 +1,4 @@
-"""Reads the histories that :mod:`fileserver.lab.linearizability.history_json` writes, strictly."""
+"""Reads the histories that :mod:`lab.linearizability.history_json` writes, strictly."""
 
 import binascii
 import json
@@ -8,7 +8,7 @@ from typing import Any, Final, cast, get_args
 
 import attrs
 
-from fileserver.lab.linearizability.history import Action, Operation, Outcome
+from lab.linearizability.history import Action, Operation, Outcome
 
 _ACTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Action)}
 _OUTCOMES: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Outcome)}

@@ -1,6 +1,6 @@
 """What tests expect of a cluster whose network has a partition."""
 
-from fileserver.lab.torture.network.shapes import Links
+from lab.torture.network.shapes import Links
 
 
 def can_agree(links: Links, count: int) -> bool:

@@ -17,16 +17,21 @@ from typing import Any, TypeVar
 import pytest
 from click.testing import CliRunner
 
-from fileserver.cli.__main__ import LAB
+from lab.cli.__main__ import PROGRAMS as LAB
 from tests.support.forks import TEMPLATE_NAME
 from tests.support.processes import Process
 
 Run = Callable[..., subprocess.CompletedProcess[bytes]]
 
 
+def package_of(name: str) -> str:
+    """Return the package that has a program of bin/, and that ``python -m`` runs it with."""
+    return "lab.cli" if name in LAB else "fileserver.cli"
+
+
 def invoke(name: str, *arguments: str | Path, content: bytes = b"") -> subprocess.CompletedProcess[bytes]:
     """Run a program in this process, which takes a hundredth of the time. It mustn't get as far as to run servers."""
-    module = import_module(f"fileserver.lab.cli.{name}" if name in LAB else f"fileserver.cli.{name}")
+    module = import_module(f"{package_of(name)}.{name}")
     command = [*map(str, arguments)]
     main = SimpleNamespace(main=lambda args, prog_name: module.main(args, prog_name=prog_name), name=name)
     done = CliRunner().invoke(main, command, input=content, prog_name=f"bin/{name}")
@@ -39,7 +44,7 @@ def program(
     name: str, *arguments: str | Path, content: bytes = b"", seconds_max: float = 60
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a program as a process."""
-    command = [sys.executable, "-m", "fileserver.cli", name, *map(str, arguments)]
+    command = [sys.executable, "-m", package_of(name), name, *map(str, arguments)]
     return subprocess.run(command, input=content, capture_output=True, check=False, timeout=seconds_max)
 
 
@@ -55,7 +60,7 @@ def on_terminal(columns: int, name: str, *arguments: str) -> subprocess.Complete
     with open(ours, "rb", buffering=0) as screen:
         with open(terminal, "wb") as output:
             termios.tcsetwinsize(terminal, (24, columns))
-            command = [sys.executable, "-m", "fileserver.cli", name, *arguments]
+            command = [sys.executable, "-m", package_of(name), name, *arguments]
             environment = {key: value for key, value in os.environ.items() if key != "COLUMNS"}
             done = subprocess.run(
                 command, env=environment, stdout=output, stderr=subprocess.PIPE, check=False, timeout=60
@@ -75,7 +80,7 @@ def typed(keys: bytes, name: str, *arguments: str, prompt: bytes = b"") -> tuple
     """
     ours, terminal = os.openpty()
     with open(ours, "r+b", buffering=0) as keyboard_and_screen:
-        command = [sys.executable, "-m", "fileserver.cli", name, *arguments]
+        command = [sys.executable, "-m", package_of(name), name, *arguments]
         with Process(
             command, stdin=terminal, stdout=terminal, stderr=terminal, start_new_session=bool(prompt)
         ) as process:

@@ -5,8 +5,8 @@ from inspect import getdoc
 
 import attrs
 
-from fileserver.lab.simulation.trace import describe_request
-from fileserver.lab.simulation.watcher import Watcher
+from lab.simulation.trace import describe_request
+from lab.simulation.watcher import Watcher
 from raftnode.network import codec
 from tests.course import rules
 from tests.course.checks import Check

@@ -46,7 +46,7 @@ def run(command, root, status=0):
 @pytest.fixture
 def checkout(tmp_path):
     root = tmp_path / "checkout"
-    for name in ("bin", "fileserver", "raftnode", "statemachine", "tests", "tools"):
+    for name in ("bin", "fileserver", "lab", "raftnode", "statemachine", "tests", "tools"):
         copy_of(ROOT / name, root / name)
     for name in (".gitattributes", "LICENSE", "pyproject.toml", *LOCKS.values()):
         shutil.copy(ROOT / name, root)

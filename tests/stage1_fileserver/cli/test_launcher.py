@@ -92,7 +92,7 @@ def test_the_usage_names_the_programs(module: str, arguments: list[str], error: 
     assert usage.endswith(f"Error: {error}\n" if error else "--help.\n")
     scripts = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
     installed = [target.rpartition(":")[2] for target in scripts.values()]
-    assert re.findall(r"(?m)^  (\w+)", usage) == [*installed, "bench", "simulate", "torture"]
+    assert re.findall(r"(?m)^  (\w+)", usage) == installed
 
 
 def test_the_package_runs_a_program() -> None:

@@ -196,10 +196,10 @@ def test_torture_without_faults_must_be_requested_explicitly() -> None:
     ("status", "module", "arguments"),
     [
         (6, "fileserver.cli.fs", ["--help"]),
-        (1, "fileserver.lab.cli.bench", ["--help"]),
+        (1, "lab.cli.bench", ["--help"]),
         (1, "fileserver.cli.fileserver", ["--help"]),
-        (1, "fileserver.lab.cli.torture", ["--help"]),
-        (1, "fileserver.lab.cli.simulate", ["--seed", "5", "--trace", "--seconds", "1"]),
+        (1, "lab.cli.torture", ["--help"]),
+        (1, "lab.cli.simulate", ["--seed", "5", "--trace", "--seconds", "1"]),
         (1, "tests.stage5_evidence.fuzzing.cli", ["parser", "--inputs", "1", "--engine", "own"]),
     ],
 )

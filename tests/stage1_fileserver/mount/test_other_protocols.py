@@ -14,8 +14,8 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.client.errors import NotAppliedError
-from fileserver.lab.bench.local import process_figure
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
+from lab.bench.local import process_figure
 from tests.support.clusters import noise
 from tests.support.mounts import Mounted, error_of, until
 from tests.support.programs import invoke

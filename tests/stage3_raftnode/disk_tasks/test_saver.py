@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_STRETCHES_MAX, DiskSpeed, Saver
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.storage import Storage

@@ -17,8 +17,8 @@ import attrs
 import trio
 from trio._core import _run
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
-from fileserver.lab.simulation.cluster.turns import Turns
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
+from lab.simulation.cluster.turns import Turns
 from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.network.handshake import Hello
 from raftnode.network.inbox import Inbox

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage.filesystem import OpenMode, opened
 from tests.stage3_raftnode.node.clusters import open_cluster
 

@@ -7,7 +7,7 @@ import errno
 import pytest
 from trio.testing import MockClock
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call
+from lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks.snapshot_keeper import MEMORY_FRACTION
 from raftnode.storage import log_index
 from raftnode.storage.errors import DiskFailed, LogCorrupt

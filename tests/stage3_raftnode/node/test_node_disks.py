@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.buffers import Chunk
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.runtime import Stopwatch

@@ -12,7 +12,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call
+from lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks import scrubber
 from raftnode.storage import read_back
 from raftnode.storage.errors import Corrupt

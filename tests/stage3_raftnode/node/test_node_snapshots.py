@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call
+from lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks import snapshot_keeper
 from raftnode.disk_tasks.reserve_sizer import StateTotals
 from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US

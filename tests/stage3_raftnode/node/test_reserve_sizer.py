@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.disk_tasks.reserve_sizer import ReserveSizer, StateTotals
 from raftnode.storage.shortage import Shortage
 from tests.stage3_raftnode.storage.storage_tools import opened

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.disk_tasks.scrub_schedule import START, ScrubPosition, ScrubSchedule
 from raftnode.node.trio_runtime import TrioRuntime
 from tests.stage3_raftnode.node.clusters import run_inline

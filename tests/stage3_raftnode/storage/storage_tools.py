@@ -11,7 +11,7 @@ from typing import TypeAlias
 import attrs
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage import reserve, segments
 from raftnode.storage.errors import DiskFull
 from raftnode.storage.filesystem import FileSystem

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.bad_blocks import PAGE_BYTES
 from raftnode.storage.errors import LogCorrupt
 from raftnode.storage.findings import examine

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage.findings import examine
 from raftnode.storage.log_cases import LogCase, Symptoms, case_of
 from raftnode.storage.log_end import LOG_END_NAME

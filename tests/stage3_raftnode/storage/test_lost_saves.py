@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
 from raftnode.storage.errors import Corrupt, LogCorrupt
 from raftnode.storage.findings import examine
 from raftnode.storage.log_end import LOG_END_NAME

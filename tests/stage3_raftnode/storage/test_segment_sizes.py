@@ -2,7 +2,7 @@
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage.segments import SIZE_BYTES_MIN
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.filesystem import BUFFERS_MAX, OpenMode
 
 DIRECTORY = Path("/d")

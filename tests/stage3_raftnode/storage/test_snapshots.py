@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.errors import DiskFailed, DiskFull, SnapshotCorrupt, SnapshotGone
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_format import StorageIdentity

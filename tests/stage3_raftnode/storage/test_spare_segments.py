@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.errors import DiskFailed, LogCorrupt
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_format import FRAME_HEAD_BYTES, HEADER_BYTES, decode_header

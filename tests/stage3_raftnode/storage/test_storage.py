@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.errors import DirectoryInUse, WrongDirectory
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
 from raftnode.storage.log_format import StorageIdentity

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage import segmented_log
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (

@@ -13,7 +13,7 @@ from pathlib import Path
 import attrs
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.storage.errors import DiskFailed, LogCorrupt, SnapshotCorrupt, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_end import LOG_END_NAME

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage import reserve
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
 from raftnode.storage.filesystem import OpenMode, OsFileSystem

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.storage import log_index, log_recovery
 from raftnode.storage.errors import DiskFailed, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import OpenMode, OsFileSystem

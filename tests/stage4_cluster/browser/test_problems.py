@@ -11,7 +11,7 @@ import trio
 from playwright.sync_api import Browser, expect
 
 from fileserver.client import Client
-from fileserver.lab.torture.preload import Controls, build_library
+from lab.torture.preload import Controls, build_library
 from tests.support.browser import Visit
 from tests.support.clusters import ProcessCluster
 from tests.support.forks import NOT_FORKED

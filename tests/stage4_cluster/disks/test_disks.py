@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fileserver.lab.torture.preload import Controls, build_library
+from lab.torture.preload import Controls, build_library
 from raftnode.storage.log_end import LOG_END_NAME
 from tests.support import ports
 from tests.support.clusters import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fileserver import testing
 from fileserver.client import Client
-from fileserver.lab.bench.local import wait_until
+from lab.bench.local import wait_until
 from tests.support.gateway import Web
 
 CONTENTS = {"small": b"x", "large": bytes(3 << 20)}

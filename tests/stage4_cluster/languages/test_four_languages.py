@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.lab.bench.local import local_servers
+from lab.bench.local import local_servers
 from tests.stage4_cluster.languages.go_programs import build_go, needs_go
 from tests.stage4_cluster.languages.lossy_proxy import lossy_proxy
 from tests.support.clusters import READY_SECONDS, program_environment

@@ -11,7 +11,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
-from fileserver.lab.bench.local import local_servers
+from lab.bench.local import local_servers
 from tests.stage4_cluster.languages.go_programs import build_go, needs_go
 from tests.support.clusters import ROOT
 from tests.support.contention import run_behind_holder

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.lab.bench.measurements.mount import CASES, WEED
+from lab.bench.measurements.mount import CASES, WEED
 from tests.support.programs import program
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fileserver.lab.torture.preload import Controls, build_library
+from lab.torture.preload import Controls, build_library
 from tests.support.clusters import RARE_ELECTIONS, READY_SECONDS, MakeCluster, ProcessCluster, eventually, run_program
 from tests.support.line_client import connected
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fileserver import __version__
-from fileserver.lab.torture.preload import Controls, build_library
+from lab.torture.preload import Controls, build_library
 from tests.support.aged_cluster import REFILLED, RESTARTED, SERVERS, UPGRADED, AgedCluster
 from tests.support.clusters import ROOT, Mount, eventually
 from tests.support.forks import NOT_FORKED

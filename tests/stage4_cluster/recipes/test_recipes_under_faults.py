@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from fileserver.client import Client
-from fileserver.lab.bench.local import local_servers
+from lab.bench.local import local_servers
 from tests.stage4_cluster.recipes.application import ROLES, Application
 from tests.stage4_cluster.recipes.invariants import check_all, check_final_state, most_holders
 from tests.stage4_cluster.recipes.worker import LEASE_SECONDS, SLOTS

@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 import pytest
 
 from fileserver.client import AsyncClient, BadRequestError, NoSuchFileError, UnknownPastError
-from fileserver.lab.torture.preload import Controls, build_library
+from lab.torture.preload import Controls, build_library
 from tests.support.clusters import eventually, run_program
 from tests.support.forks import NOT_FORKED
 from tests.support.line_client import connected

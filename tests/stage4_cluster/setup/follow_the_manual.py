@@ -22,7 +22,7 @@ from pathlib import Path
 from fileserver.cli.fs_commands.first_run import accepts
 from fileserver.client import Client, TlsFiles
 from fileserver.config import Address
-from fileserver.lab.torture.network import namespaces
+from lab.torture.network import namespaces
 from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.mounts import until
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from fileserver.lab.torture.network.namespaces import can_isolate
+from lab.torture.network.namespaces import can_isolate
 from tests.stage4_cluster.setup import follow_the_manual
 
 

@@ -14,7 +14,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 
 from fileserver.cli.common import CONTEXT_SETTINGS, Program
-from fileserver.lab.workers import workers
+from lab.workers import workers
 from tests.stage5_evidence.crash_images.judge import Wrong
 from tests.stage5_evidence.crash_images.plan import (
     CASES,

@@ -15,11 +15,11 @@ from unittest.mock import patch
 from crc32c import crc32c
 
 from fileserver.host.blob_format import BlobDamaged, file_name, footer_bytes
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
 from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
 from fileserver.model.content.contents import cut
 from fileserver.server.blobs import directory as directory_module
 from fileserver.server.blobs.directory import BlobDirectory
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
 from raftnode.storage.errors import DiskFull, DiskHealth
 from raftnode.storage.filesystem import FileSystem
 from tests.stage3_raftnode.storage.storage_tools import DIRECTORY

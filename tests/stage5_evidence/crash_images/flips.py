@@ -26,7 +26,7 @@ from random import Random
 
 import attrs
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage.errors import LogCorrupt, SnapshotCorrupt
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_recovery import find_log

@@ -33,7 +33,7 @@ from typing import TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.cluster.simulated_disk import apply_write
+from lab.simulation.cluster.simulated_disk import apply_write
 from tests.stage5_evidence.crash_images.recorder import Image, Kind, Operation
 
 Write: TypeAlias = tuple[int, bytes | None]

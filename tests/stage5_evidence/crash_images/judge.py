@@ -17,7 +17,7 @@ from random import Random
 
 import attrs
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.errors import StorageError
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.storage import Storage

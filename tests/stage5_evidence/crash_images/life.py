@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage import segments, snapshots
 from raftnode.storage.errors import DiskFull
 from tests.stage3_raftnode.storage.storage_tools import Change, Workload, small_segments

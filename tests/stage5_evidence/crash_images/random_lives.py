@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable
 from random import Random
 
-from fileserver.lab.simulation.cluster.simulated_disk import Survival
+from lab.simulation.cluster.simulated_disk import Survival
 from raftnode.storage.errors import DiskFull
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import stretch

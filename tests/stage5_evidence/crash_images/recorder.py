@@ -23,7 +23,7 @@ from typing import TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.buffers import Chunk
 from raftnode.storage.filesystem import OpenMode, write_all
 from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, State

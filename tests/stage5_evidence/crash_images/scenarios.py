@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from fileserver.lab.simulation.cluster.simulated_disk import Survival
+from lab.simulation.cluster.simulated_disk import Survival
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import stretch
 from tests.stage5_evidence.crash_images.life import SEGMENT_BYTES, Life

@@ -12,8 +12,8 @@ from fileserver.backup import manifest, previous, sources
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.manifest import MANIFEST, Record, Summary, write_manifest
 from fileserver.backup.restoring import check
-from fileserver.lab.simulation.backup import IN_MEMORY
 from fileserver.model.content.contents import bytes_of
+from lab.simulation.backup import IN_MEMORY
 from tests.stage5_evidence.fuzzing.target import Target
 
 _CONTENT = b"abc"

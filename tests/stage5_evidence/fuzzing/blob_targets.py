@@ -10,7 +10,6 @@ from crc32c import crc32c
 
 from fileserver.host import blob_format
 from fileserver.host.blob_format import BlobDamaged, encode_footer
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs import directory, messages
 from fileserver.server.blobs.directory import BlobDirectory
@@ -24,6 +23,7 @@ from fileserver.server.blobs.messages import (
     Step,
     decode,
 )
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, write_all

@@ -10,7 +10,6 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from fileserver.model.access.users import Author
 from fileserver.model.commands import SealStaging, SetRule, SetUser, StageBlob, Write
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine
@@ -25,6 +24,7 @@ from fileserver.store.formats import (
 )
 from fileserver.store.formats import snapshot as store_snapshot
 from fileserver.store.store import Store
+from lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.sessions import replica
 from raftnode.sessions.entries import encode_batch as encode_batch_entry
 from raftnode.sessions.entries import encode_open_session

@@ -19,7 +19,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.lab.simulation.runs.run import called_after
+from lab.simulation.runs.run import called_after
 
 TIME_LIMIT_US: Final = 50_000
 MEMORY_CONSTANT_BYTES: Final = 1_000_000

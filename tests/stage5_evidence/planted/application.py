@@ -8,11 +8,11 @@ from typing import Any
 import attrs
 import cbor2
 
-from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.model.commands import Result
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS, HEADER
 from fileserver.store.store import Store
+from lab.simulation.checks.model import batch_in
 from raftnode.sessions.replica import Machine, Restore
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer

@@ -7,8 +7,6 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from unittest.mock import patch
 
-from fileserver.lab.simulation.cluster.blob_files import WatchedDirectory
-from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.model.content.blobs import Blob, Extent
 from fileserver.server.blobs import directory
 from fileserver.server.blobs.blob_store import BlobStore
@@ -19,6 +17,8 @@ from fileserver.server.blobs.states import Trigger
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.store.formats.survey import SnapshotSurvey
+from lab.simulation.cluster.blob_files import WatchedDirectory
+from lab.simulation.cluster.disks import TimedDisk
 from raftnode.attachments import ApplicationMessage
 from raftnode.buffers import Chunk
 from raftnode.network.codec import PeerMessage

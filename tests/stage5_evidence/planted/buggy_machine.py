@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from io import BytesIO
 from typing import Any
 
-from fileserver.lab.simulation.cluster.server import WatchedMachine
 from fileserver.model.commands import Proposal, Result
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.store.formats.batches import Payload, encode_batch
 from fileserver.store.store import Store
+from lab.simulation.cluster.server import WatchedMachine
 from raftnode.sessions.replica import Machine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 

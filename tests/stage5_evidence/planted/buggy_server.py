@@ -10,11 +10,11 @@ from unittest.mock import patch
 
 import attrs
 
-from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.cluster.tcp import Channel
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.run import Failure, Trial, run
-from fileserver.lab.simulation.runs.settings import Values
+from lab.simulation.cluster.server import SimulatedServer
+from lab.simulation.cluster.tcp import Channel
+from lab.simulation.runs import settings
+from lab.simulation.runs.run import Failure, Trial, run
+from lab.simulation.runs.settings import Values
 from raftnode.network import codec
 from raftnode.network.codec import PeerMessage
 from statemachine.interface.events import Event

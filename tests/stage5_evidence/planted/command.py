@@ -11,9 +11,9 @@ from rich.console import Console
 from rich.table import Table
 
 from fileserver.cli.common import CONTEXT_SETTINGS, Program, check_writable
-from fileserver.lab.pages import write_part
-from fileserver.lab.simulation.runs.run import Failure
-from fileserver.lab.workers import workers
+from lab.pages import write_part
+from lab.simulation.runs.run import Failure
+from lab.workers import workers
 from tests.stage5_evidence.planted.buggy_server import SEEDS_MAX, Finding, find, meaning_of, run_with
 from tests.stage5_evidence.planted.catalogue import BUGS
 

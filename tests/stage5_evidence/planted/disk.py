@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from unittest.mock import patch
 
-from fileserver.lab.simulation.cluster.disks import TimedDisk
+from lab.simulation.cluster.disks import TimedDisk
 from raftnode.buffers import Chunk
 from raftnode.storage.filesystem import OpenMode
 from raftnode.storage.reserve import Reserve

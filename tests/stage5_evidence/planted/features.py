@@ -9,8 +9,6 @@ from unittest.mock import patch
 
 import cbor2
 
-from fileserver.lab.simulation.checks.model import batch_in
-from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.access.users import Author
 from fileserver.model.commands import Checkpoint, Result
 from fileserver.model.content.contents import PIECE_BYTES, pieces_of, slice_of
@@ -26,6 +24,8 @@ from fileserver.server.service.caller import Caller
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS
 from fileserver.store.tables.history.history import History
+from lab.simulation.checks.model import batch_in
+from lab.simulation.cluster.server import AnyConnection
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 

@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.model.access.users import ALL_RIGHTS
 from fileserver.model.commands import Rename, RenameAll, Result
 from fileserver.model.files import File
@@ -18,6 +17,7 @@ from fileserver.store.meter import finish
 from fileserver.store.tables.files import views
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.transaction_bounds import TransactionBounds
+from lab.simulation.checks.model import batch_in
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from fileserver.lab.simulation.checks.model import batch_in
-from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.commands import Aborted, Cas, Proposal, Result, Write
 from fileserver.model.errors import Error
 from fileserver.store.formats.batches import Payload
+from lab.simulation.checks.model import batch_in
+from lab.simulation.cluster.server import AnyConnection
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from fileserver.lab.simulation.cluster.tcp import Channel
+from lab.simulation.cluster.tcp import Channel
 from raftnode.sessions import proposer, submissions
 from statemachine.roles.following import Following
 from statemachine.roles.leader.replication import Replication

@@ -8,13 +8,13 @@ from unittest.mock import patch
 
 import attrs
 
-from fileserver.lab.simulation.cluster import faults
-from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.server.directory import new_cluster
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
 from fileserver.store.tables import imports
+from lab.simulation.cluster import faults
+from lab.simulation.cluster.server import SimulatedServer
 from raftnode.sessions import replica
 from raftnode.sessions.replica import Replica
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore

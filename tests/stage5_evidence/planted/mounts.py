@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from fileserver.lab.simulation.checks.names import APART
 from fileserver.model.commands import CheckPrefix
 from fileserver.mount import contents, lease
 from fileserver.mount.answers import Answers
@@ -15,6 +14,7 @@ from fileserver.mount.coherence import Coherence
 from fileserver.mount.edits import Edits
 from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.tree import Tree
+from lab.simulation.checks.names import APART
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _MOUNTS = "servers=1 faults=none clients=1 watchers=0 users=0 past=0 mounts=3"

@@ -9,12 +9,12 @@ from unittest.mock import patch
 
 import cbor2
 
-from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_LINEAGES, LINEAGE, REPLACED, SPANS, WRITES
 from fileserver.store.store import Store
 from fileserver.store.tables.history import search, trimming
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import NameIndex
+from lab.simulation.cluster.server import AnyConnection
 from raftnode.sessions.replica import Machine
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer

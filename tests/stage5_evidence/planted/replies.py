@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
+from lab.simulation.cluster.runtime import SimulatedRuntime
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _CUT_OFF = "faults=partition fault-pause-us=1000000 request-timeout-us=1000000 patience-us=20000000 think-us=100000"

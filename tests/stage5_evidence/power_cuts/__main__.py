@@ -12,7 +12,7 @@ from typing import Final
 import click
 
 from fileserver.cli.common import CONTEXT_SETTINGS, Program
-from fileserver.lab.torture.network import namespaces
+from lab.torture.network import namespaces
 from tests.stage5_evidence.power_cuts.disk.file_system import Sabotage
 from tests.stage5_evidence.power_cuts.file_systems import FILE_SYSTEMS, STRICT, obstacle
 from tests.stage5_evidence.power_cuts.run import SCENARIOS, Result, Run

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from typing import Final, Self
 
-from fileserver.lab.replies import Reply, ReplyBuffer
+from lab.replies import Reply, ReplyBuffer
 from tests.stage5_evidence.power_cuts.failures import PATIENCE_SECONDS, Violation
 
 _TEMPORARY_ERRORS: Final = (b"ERR_INTERNAL", b"ERR_REDIRECT")

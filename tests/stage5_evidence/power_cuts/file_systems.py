@@ -11,9 +11,9 @@ import shutil
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from fileserver.lab.system_tools import run_tool
-from fileserver.lab.torture.network import namespaces
 from fileserver.mount.fuse.mounting import DEVICE
+from lab.system_tools import run_tool
+from lab.torture.network import namespaces
 
 
 class _Options(NamedTuple):

@@ -8,7 +8,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from fileserver.lab.system_tools import run_tool
+from lab.system_tools import run_tool
 from tests.stage5_evidence.power_cuts import file_systems
 from tests.stage5_evidence.power_cuts.disk.daemon import Daemon, Trigger
 from tests.stage5_evidence.power_cuts.disk.file_system import Sabotage

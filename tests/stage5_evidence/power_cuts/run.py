@@ -11,8 +11,8 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
-from fileserver.lab.system_tools import run_tool
-from fileserver.lab.torture.network import namespaces
+from lab.system_tools import run_tool
+from lab.torture.network import namespaces
 from tests.stage5_evidence.power_cuts.control import run_control
 from tests.stage5_evidence.power_cuts.disk.file_system import Sabotage
 from tests.stage5_evidence.power_cuts.disk.volatile_disk import VolatileDisk

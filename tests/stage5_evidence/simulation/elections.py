@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import click
 
-from fileserver.lab.simulation.cluster.network import LinkQuality
+from lab.simulation.cluster.network import LinkQuality
 from statemachine.interface.options import Options
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 

@@ -16,7 +16,7 @@ from types import CodeType
 
 from tests.stage5_evidence.simulation.rule_conditions import CALM, CONDITIONS, EXCUSED, Conditions
 
-CHECKS = Path(__file__).parents[3] / "fileserver/lab/simulation/checks"
+CHECKS = Path(__file__).parents[3] / "lab/simulation/checks"
 IS_REPORT = re.compile(r"raise \w*Violation\(|self\._demand\(False|forgotten = ").match
 SEEDS_MAX = 40
 branches: list[str] = []
@@ -74,8 +74,8 @@ def wanted_conditions() -> list[Conditions]:
 def main() -> None:
     """Try one seed after the other, so that a change of the product's timing costs only time."""
     mark_branches()
-    from fileserver.lab.simulation.runs import settings  # noqa: PLC0415 - it imports the checks
-    from fileserver.lab.simulation.runs.run import Trial, run  # noqa: PLC0415
+    from lab.simulation.runs import settings  # noqa: PLC0415 - it imports the checks
+    from lab.simulation.runs.run import Trial, run  # noqa: PLC0415
 
     for seed in range(1, SEEDS_MAX + 1):
         for seconds, text, _ in wanted_conditions():

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.model import commands as c
 from fileserver.model.access.users import Author
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
@@ -17,6 +16,7 @@ from fileserver.model.files import File, with_flags
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
+from lab.simulation.checks.model import FilesModel
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
 from tests.support.simulation.model_comparison import assert_same
 from tests.support.store.commands import run

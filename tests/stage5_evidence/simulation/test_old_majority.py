@@ -2,10 +2,10 @@
 
 import pytest
 
-from fileserver.lab.simulation.clients.stray_client import SERVED_LATE
-from fileserver.lab.simulation.environment import Environment
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.simulation import Simulation
+from lab.simulation.clients.stray_client import SERVED_LATE
+from lab.simulation.environment import Environment
+from lab.simulation.runs import settings
+from lab.simulation.simulation import Simulation
 from tests.stage5_evidence.planted.buggy_server import USUAL
 
 pytestmark = [pytest.mark.slow, pytest.mark.computing]

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from fileserver.lab.simulation.runs.run import Failure
+from lab.simulation.runs.run import Failure
 from tests.stage5_evidence.planted import command
 from tests.stage5_evidence.planted.buggy_server import Finding, conditions_of, find, meaning_of, run_with
 from tests.stage5_evidence.planted.catalogue import BUGS

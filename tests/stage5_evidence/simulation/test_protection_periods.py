@@ -2,9 +2,9 @@
 
 import pytest
 
-from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.protection_periods import DEFAULT_RETENTION, LOCKED_RULE, check_protection_periods
 from fileserver.model.versions import PROTECTION_SINCE, SUPPORTED_VERSION
+from lab.simulation.checks.requests import Violation
+from lab.simulation.protection_periods import DEFAULT_RETENTION, LOCKED_RULE, check_protection_periods
 
 
 @pytest.mark.parametrize("seed", range(10))

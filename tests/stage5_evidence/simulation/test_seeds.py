@@ -6,19 +6,19 @@ from itertools import pairwise
 
 import pytest
 
-from fileserver.lab.simulation.checks.model import batch_in
-from fileserver.lab.simulation.clients.racing_client import FILE as RACED_FILE
-from fileserver.lab.simulation.cluster.server import WatchedMachine
-from fileserver.lab.simulation.options import BadLink, FaultKind
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.run import Trial, run
-from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.sites import Sites
 from fileserver.model.commands import Result, Seal
 from fileserver.model.content.blobs import Extent
 from fileserver.model.content.contents import Content
 from fileserver.store.commands import sealing
 from fileserver.store.formats.batches import Payload
+from lab.simulation.checks.model import batch_in
+from lab.simulation.clients.racing_client import FILE as RACED_FILE
+from lab.simulation.cluster.server import WatchedMachine
+from lab.simulation.options import BadLink, FaultKind
+from lab.simulation.runs import settings
+from lab.simulation.runs.run import Trial, run
+from lab.simulation.simulation import Simulation
+from lab.sites import Sites
 from raftnode.storage import segments
 from tests.stage5_evidence.planted.buggy_server import USUAL
 from tests.support.effort import first

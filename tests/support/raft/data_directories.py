@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk, Survival
+from lab.simulation.cluster.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.errors import SnapshotCorrupt
 from raftnode.storage.filesystem import OpenMode, write_all
 from raftnode.storage.recovery import Recovered

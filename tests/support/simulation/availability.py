@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.lab.torture.network.shapes import Link, Links
+from lab.torture.network.shapes import Link, Links
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, SimulatedCluster
 
 SERVED_WITHIN_US = 6 * SECOND_US

@@ -2,12 +2,12 @@
 
 from io import BytesIO
 
-from fileserver.lab.simulation.checks.blobs import BlobBytes
-from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
-from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.model import commands as c
 from fileserver.model.files import File
 from fileserver.store.store import Store
+from lab.simulation.checks.blobs import BlobBytes
+from lab.simulation.checks.kept_rows import check_rows, check_rules
+from lab.simulation.checks.model import FilesModel
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
 
 

@@ -10,9 +10,9 @@ from typing import TypeAlias
 
 import pytest
 
-from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.programs.mounts import CheckedProcess, Mount
 from fileserver.mount import interface
+from lab.simulation.checks.requests import Violation
+from lab.simulation.programs.mounts import CheckedProcess, Mount
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, SimulatedCluster
 
 Work: TypeAlias = Callable[[], Awaitable[object]]

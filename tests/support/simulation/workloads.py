@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.search import Verdict
+from lab.linearizability.checker import check
+from lab.linearizability.search import Verdict
 from tests.stage5_evidence.simulation.scenarios.churn import clients
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.histories import operations_of

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from fileserver.lab.bench.measurements import distance, uploads
-from fileserver.lab.torture.network.proxy_network import ProxyNetwork
-from fileserver.lab.torture.servers import Servers
+from lab.bench.measurements import distance, uploads
+from lab.torture.network.proxy_network import ProxyNetwork
+from lab.torture.servers import Servers
 from tests.support.programs import invoke, program
 
 LONE_KIB = 200

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.lab.bench.load.figures import figures_of
-from fileserver.lab.bench.measurements.disk import SAVE_SIZES_BYTES, DiskResult, changes_per_second_max, disk_table
+from lab.bench.load.figures import figures_of
+from lab.bench.measurements.disk import SAVE_SIZES_BYTES, DiskResult, changes_per_second_max, disk_table
 from tests.support.cli.bench import run_bench
 
 

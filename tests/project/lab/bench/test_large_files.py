@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.lab.bench.load.noise import Noise, WrongContent
-from fileserver.lab.bench.volatile_disk import volatile_disk
+from lab.bench.load.noise import Noise, WrongContent
+from lab.bench.volatile_disk import volatile_disk
 from tests.support.cli.bench import run_bench
 
 SIZE_BYTES = 20 << 20

@@ -21,13 +21,14 @@ import trio
 
 from fileserver.client import Client
 from fileserver.config import Address
-from fileserver.lab.bench import cpu
-from fileserver.lab.bench.cpu import CpuMeter, ProcessGone, cpu_us
-from fileserver.lab.bench.load import generator
-from fileserver.lab.bench.load.cleanup import delete_files
-from fileserver.lab.bench.load.contents import SPREAD_BYTES, EmptySample, contents, read_sample
-from fileserver.lab.bench.load.figures import figures_of, nearest_rank
-from fileserver.lab.bench.load.load import (
+from fileserver.server.alone import serve_alone
+from lab.bench import cpu
+from lab.bench.cpu import CpuMeter, ProcessGone, cpu_us
+from lab.bench.load import generator
+from lab.bench.load.cleanup import delete_files
+from lab.bench.load.contents import SPREAD_BYTES, EmptySample, contents, read_sample
+from lab.bench.load.figures import figures_of, nearest_rank
+from lab.bench.load.load import (
     Kind,
     Load,
     NotAReply,
@@ -38,9 +39,8 @@ from fileserver.lab.bench.load.load import (
     is_of,
     prepared,
 )
-from fileserver.lab.bench.load.outcome import Outcome
-from fileserver.lab.cli.bench_output import remarks
-from fileserver.server.alone import serve_alone
+from lab.bench.load.outcome import Outcome
+from lab.cli.bench_output import remarks
 from tests.support.processes import Process
 
 

@@ -7,8 +7,8 @@ import pytest
 from click.testing import CliRunner
 
 from fileserver import __version__
-from fileserver.lab.bench.published import BENCHMARKS
-from fileserver.lab.cli.measure_figures import PAGE, README, SIZING_PAGE, measure_figures
+from lab.bench.published import BENCHMARKS
+from lab.cli.measure_figures import PAGE, README, SIZING_PAGE, measure_figures
 from tests.runner import ROOT
 from tests.support.mounts import require_mounts
 

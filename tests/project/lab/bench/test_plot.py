@@ -6,8 +6,8 @@ from xml.etree import ElementTree
 import attrs
 import pytest
 
-from fileserver.lab.bench.load.outcome import Interval, Outcome, Point
-from fileserver.lab.bench.plot import HEIGHT, LEFT, RIGHT, WIDTH, draw, linear_ticks, logarithmic_ticks
+from lab.bench.load.outcome import Interval, Outcome, Point
+from lab.bench.plot import HEIGHT, LEFT, RIGHT, WIDTH, draw, linear_ticks, logarithmic_ticks
 
 SVG = "{http://www.w3.org/2000/svg}"
 

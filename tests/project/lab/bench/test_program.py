@@ -7,7 +7,7 @@ import sys
 
 from fileserver.client import Client
 from fileserver.config import Address
-from fileserver.lab.cli.bench_output import in_lines
+from lab.cli.bench_output import in_lines
 from tests.support.processes import Process
 from tests.support.programs import program
 
@@ -35,7 +35,7 @@ def test_bench_deletes_its_files_after_an_interrupt(alone: Address) -> None:
     command = [
         sys.executable,
         "-m",
-        "fileserver.lab.cli.bench",
+        "lab.cli.bench",
         "--servers",
         str(alone),
         "--secs",

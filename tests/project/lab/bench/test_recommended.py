@@ -2,8 +2,8 @@
 
 import pytest
 
-from fileserver.lab.bench.measurements.recommended import measure_recommended
-from fileserver.lab.bench.measurements.rounds import MeasureOptions
+from lab.bench.measurements.recommended import measure_recommended
+from lab.bench.measurements.rounds import MeasureOptions
 
 
 @pytest.mark.slow

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.lab.bench.local import local_servers
 from fileserver.local_cluster.launcher import LocalCluster
+from lab.bench.local import local_servers
 from tests.support.ports import free_cluster
 from tests.support.processes import Process
 from tests.support.programs import awaited, is_running
@@ -26,7 +26,7 @@ def test_they_are_stopped_at_the_end(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_to_bench_stops_them(tmp_path: Path, number: signal.Signals) -> None:
-    command = [sys.executable, "-m", "fileserver.lab.cli.bench", "write", "--secs", "300", "--nodes", "1", "--dir"]
+    command = [sys.executable, "-m", "lab.cli.bench", "write", "--secs", "300", "--nodes", "1", "--dir"]
     # The child inherits ignored signals.
     before = signal.signal(number, signal.default_int_handler)
     try:

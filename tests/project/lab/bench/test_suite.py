@@ -12,16 +12,16 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from fileserver.config import Address
-from fileserver.lab.bench.cases import CASES, READ_64, WRITE_64, CaseResult, Measured
-from fileserver.lab.bench.load.load import Load
-from fileserver.lab.bench.load.outcome import Interval, Outcome
-from fileserver.lab.bench.measurements.growth import GROWTH
-from fileserver.lab.bench.measurements.rounds import Comparison
-from fileserver.lab.bench.results import GrowthResult, SuiteResults
-from fileserver.lab.cli.bench import measure_one
-from fileserver.lab.cli.bench_output import ProgressLine, describe, remarks
-from fileserver.lab.cli.bench_suite import NAMES, suite
-from fileserver.lab.pages import write_part
+from lab.bench.cases import CASES, READ_64, WRITE_64, CaseResult, Measured
+from lab.bench.load.load import Load
+from lab.bench.load.outcome import Interval, Outcome
+from lab.bench.measurements.growth import GROWTH
+from lab.bench.measurements.rounds import Comparison
+from lab.bench.results import GrowthResult, SuiteResults
+from lab.cli.bench import measure_one
+from lab.cli.bench_output import ProgressLine, describe, remarks
+from lab.cli.bench_suite import NAMES, suite
+from lab.pages import write_part
 from tests.support.cli.bench import run_bench
 
 ROUND = Measured(

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations, permutations
 from typing import NamedTuple
 
-from fileserver.lab.linearizability.history import (
+from lab.linearizability.history import (
     ABSENT,
     Append,
     Cas,

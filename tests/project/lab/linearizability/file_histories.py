@@ -7,7 +7,7 @@ from random import Random
 
 import attrs
 
-from fileserver.lab.linearizability.history import (
+from lab.linearizability.history import (
     ABSENT,
     Action,
     Append,

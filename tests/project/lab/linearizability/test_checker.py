@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.history import (
+from lab.linearizability.checker import check
+from lab.linearizability.history import (
     ABSENT,
     Action,
     Append,
@@ -33,8 +33,8 @@ from fileserver.lab.linearizability.history import (
     found,
     found_by_stat,
 )
-from fileserver.lab.linearizability.report import describe
-from fileserver.lab.linearizability.search import Verdict
+from lab.linearizability.report import describe
+from lab.linearizability.search import Verdict
 from tests.project.lab.linearizability.brute_force import is_linearizable
 
 SECOND_US = 1_000_000

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from fileserver.lab.linearizability.history import Operation, Read, Refused, Write, Written
-from fileserver.lab.linearizability.history_json import dump_operation
+from lab.linearizability.history import Operation, Read, Refused, Write, Written
+from lab.linearizability.history_json import dump_operation
 from tests.project.lab.linearizability.file_histories import Shape, valid_history
 from tests.support.history_files import BadHistory, load_history
 

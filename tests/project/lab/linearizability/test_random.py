@@ -7,8 +7,8 @@ from random import Random
 import attrs
 import pytest
 
-from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.history import (
+from lab.linearizability.checker import check
+from lab.linearizability.history import (
     Append,
     Cas,
     Delete,
@@ -22,7 +22,7 @@ from fileserver.lab.linearizability.history import (
     Touch,
     Write,
 )
-from fileserver.lab.linearizability.search import Verdict
+from lab.linearizability.search import Verdict
 from tests.project.lab.linearizability.brute_force import is_linearizable
 from tests.project.lab.linearizability.file_histories import Shape, changed_history, valid_history
 

@@ -9,8 +9,8 @@ from time import perf_counter
 import attrs
 import pytest
 
-from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.history import Delete, Operation, Read, Write, Written, found
+from lab.linearizability.checker import check
+from lab.linearizability.history import Delete, Operation, Read, Write, Written, found
 from tests.project.lab.linearizability.file_histories import Shape, valid_history
 
 LONG = Shape(operations=5_000, clients=10, unknown=0.02)

@@ -10,12 +10,12 @@ from io import BytesIO
 import attrs
 import pytest
 
-from fileserver.lab.simulation.checks.consistency import ConsistencyChecker, Listed
-from fileserver.lab.simulation.checks.requests import Operation, Request, Violation
 from fileserver.model.commands import Append, Cas, Command, Delete, Proposal, RequestId, Result, Staged, Touch, Write
 from fileserver.model.errors import DENIED, NOT_FOUND, WrongVersion
 from fileserver.model.queries import ListFiles, Read, Stat
 from fileserver.store.store import Store
+from lab.simulation.checks.consistency import ConsistencyChecker, Listed
+from lab.simulation.checks.requests import Operation, Request, Violation
 from tests.stage5_evidence.simulation.batches import SECOND_US, SIZE_MAX, encode
 
 FASTEST_CLOCK_US = 1_000 * SECOND_US

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.lab.simulation.checks.durability import DurabilityChecker
-from fileserver.lab.simulation.raft_invariants import InvariantViolation
+from lab.simulation.checks.durability import DurabilityChecker
+from lab.simulation.raft_invariants import InvariantViolation
 from statemachine.interface.messages import RequestVoteResult
 from statemachine.raft import Raft
 from statemachine.state.disk import SnapshotMeta

@@ -5,14 +5,14 @@ from collections import Counter
 import attrs
 import pytest
 
-from fileserver.lab.simulation.options import FaultKind
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.run import Trial
-from fileserver.lab.simulation.runs.run import run as run_trial
-from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.watcher import Watcher
-from fileserver.lab.torture.network.shapes import Links, Shape
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
+from lab.simulation.options import FaultKind
+from lab.simulation.runs import settings
+from lab.simulation.runs.run import Trial
+from lab.simulation.runs.run import run as run_trial
+from lab.simulation.simulation import Simulation
+from lab.simulation.watcher import Watcher
+from lab.torture.network.shapes import Links, Shape
 
 SECOND_US = 1_000_000
 CALM = (

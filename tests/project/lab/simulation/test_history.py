@@ -4,16 +4,16 @@ from io import BytesIO
 
 import pytest
 
-from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.blobs import BlobBytes
-from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
-from fileserver.lab.simulation.checks.model import FilesModel
-from fileserver.lab.simulation.checks.requests import Operation, Request, Violation
 from fileserver.model.access.users import Author
 from fileserver.model.commands import Append, Command, Delete, Proposal, Write
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
+from lab.replies import Reply
+from lab.simulation.checks.blobs import BlobBytes
+from lab.simulation.checks.history import HistoryChecker, HistoryLimits
+from lab.simulation.checks.model import FilesModel
+from lab.simulation.checks.requests import Operation, Request, Violation
 from tests.stage5_evidence.simulation.batches import SECOND_US, SIZE_MAX, encode
 
 LIMITS = HistoryLimits(content_bytes=1000, changes=3)

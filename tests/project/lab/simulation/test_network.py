@@ -5,11 +5,11 @@ import random
 import attrs
 import pytest
 
-from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
-from fileserver.lab.simulation.cluster.simulated_time import Loop
-from fileserver.lab.simulation.cluster.tcp import RETRANSMISSION_TIMEOUT_US, Channel
-from fileserver.lab.simulation.watcher import Watcher
-from fileserver.lab.sites import Sites
+from lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
+from lab.simulation.cluster.simulated_time import Loop
+from lab.simulation.cluster.tcp import RETRANSMISSION_TIMEOUT_US, Channel
+from lab.simulation.watcher import Watcher
+from lab.sites import Sites
 
 LINK = (1, 2)
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from fileserver.lab.simulation import recovery
-from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.simulation import Simulation
 from fileserver.model.commands import RenameAll
+from lab.simulation import recovery
+from lab.simulation.checks.requests import Violation
+from lab.simulation.runs import settings
+from lab.simulation.simulation import Simulation
 from tests.stage5_evidence.simulation.scenarios.requests import Asker, write
 
 SECOND_US = 1_000_000

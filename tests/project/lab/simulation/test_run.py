@@ -9,14 +9,14 @@ from pathlib import Path
 import attrs
 import pytest
 
-from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.raft_invariants import InvariantViolation
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.campaign import Totals, campaign, compared, is_repeated, run_bounded
-from fileserver.lab.simulation.runs.run import Failure, Outcome, TooLong, Trial, run
-from fileserver.lab.simulation.runs.settings import BadSetting
-from fileserver.lab.simulation.trace import Trace
+from lab.simulation.checks.requests import Violation
+from lab.simulation.cluster.server import SimulatedServer
+from lab.simulation.raft_invariants import InvariantViolation
+from lab.simulation.runs import settings
+from lab.simulation.runs.campaign import Totals, campaign, compared, is_repeated, run_bounded
+from lab.simulation.runs.run import Failure, Outcome, TooLong, Trial, run
+from lab.simulation.runs.settings import BadSetting
+from lab.simulation.trace import Trace
 
 SECOND_US = 1_000_000
 ROOT = Path(__file__).resolve().parents[4]
@@ -74,7 +74,7 @@ def test_to_write_down_what_is_drawn_anyway_changes_nothing() -> None:
 def test_it_is_the_same_whatever_the_hashes_of_strings_are() -> None:
     """The order of Python's sets of strings differs between processes, and mustn't matter."""
     code = (
-        "from fileserver.lab.simulation.runs.run import Trial, run\n"
+        "from lab.simulation.runs.run import Trial, run\n"
         "print([run(Trial(seed=seed, duration_us=10_000_000)).digest for seed in (11, 21, 31)])"
     )
     found = {
@@ -181,8 +181,8 @@ def test_two_runs_that_differ_are_a_failure() -> None:
 
 
 def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fileserver.lab.simulation.runs.campaign.CPU_SECONDS_MORE", 0.05)
-    monkeypatch.setattr("fileserver.lab.simulation.runs.campaign.CPU_SECONDS_PER_SIMULATED", 0.0)
+    monkeypatch.setattr("lab.simulation.runs.campaign.CPU_SECONDS_MORE", 0.05)
+    monkeypatch.setattr("lab.simulation.runs.campaign.CPU_SECONDS_PER_SIMULATED", 0.0)
     failure = run_bounded(attrs.evolve(TRIAL, duration_us=10_000 * SECOND_US)).failure
     assert failure is not None
     assert failure.kind.startswith("TooLong in raise_too_long (run.py:")
@@ -193,7 +193,7 @@ def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None
 def test_an_action_without_end_is_a_failure_even_where_an_exception_is_swallowed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("fileserver.lab.simulation.runs.run._AGAIN_SECONDS", 0.02)
+    monkeypatch.setattr("lab.simulation.runs.run._AGAIN_SECONDS", 0.02)
     swallowed = 0
 
     class Endless(SimulatedServer):

@@ -5,9 +5,9 @@ from collections.abc import Callable
 import attrs
 import pytest
 
-from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash
-from fileserver.lab.simulation.cluster.simulated_time import Action, Loop, SkewedClock
+from lab.simulation.cluster.runtime import SimulatedRuntime
+from lab.simulation.cluster.simulated_disk import SimulatedCrash
+from lab.simulation.cluster.simulated_time import Action, Loop, SkewedClock
 
 
 @attrs.define

@@ -2,10 +2,10 @@
 
 import pytest
 
-from fileserver.lab.simulation.options import CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS, FaultKind
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.settings import BadSetting
-from fileserver.lab.sites import Sites
+from lab.simulation.options import CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS, FaultKind
+from lab.simulation.runs import settings
+from lab.simulation.runs.settings import BadSetting
+from lab.sites import Sites
 
 
 @pytest.mark.parametrize("seed", range(120))

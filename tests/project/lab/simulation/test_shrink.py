@@ -5,11 +5,11 @@ from collections.abc import Callable
 import attrs
 import pytest
 
-from fileserver.lab.simulation.options import FaultKind
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.run import Failure, Trial
-from fileserver.lab.simulation.runs.settings import Value
-from fileserver.lab.simulation.runs.shrink import Search, candidates
+from lab.simulation.options import FaultKind
+from lab.simulation.runs import settings
+from lab.simulation.runs.run import Failure, Trial
+from lab.simulation.runs.settings import Value
+from lab.simulation.runs.shrink import Search, candidates
 
 SECOND_US = 1_000_000
 FAILURE = Failure("Violation in consistency", "wrong", 30 * SECOND_US)

@@ -9,13 +9,13 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from fileserver.lab.cli import simulate
-from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
-from fileserver.lab.simulation.runs import campaign, run, settings
-from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.watcher import Watcher
+from lab.cli import simulate
+from lab.simulation.checks.requests import Violation
+from lab.simulation.cluster.server import SimulatedServer
+from lab.simulation.options import FaultKind, Load, RunOptions
+from lab.simulation.runs import campaign, run, settings
+from lab.simulation.simulation import Simulation
+from lab.simulation.watcher import Watcher
 
 SUMMARY = re.compile(
     r"(\d+) seeds \(\d+ of them twice\), [\d.,]+ simulated hours, [\d,]+ faults, [\d,]+ crashes, [\d,]+ elections, "

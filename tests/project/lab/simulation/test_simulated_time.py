@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from fileserver.lab.simulation.cluster.simulated_time import TRUE_RATE_PPM, Loop, SkewedClock, Spinning
+from lab.simulation.cluster.simulated_time import TRUE_RATE_PPM, Loop, SkewedClock, Spinning
 
 
 def test_things_happen_in_the_order_of_their_times_and_then_of_laying_in() -> None:

@@ -6,13 +6,13 @@ import xml.etree.ElementTree as ElementTree
 import attrs
 import pytest
 
-from fileserver.lab.simulation.checks.requests import Operation, Request
-from fileserver.lab.simulation.diagram import Condition, End, Recording, draw
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.run import Trial, run
-from fileserver.lab.simulation.trace import Topic, Trace, describe, describe_request
 from fileserver.model.commands import Append, Cas, Delete, Touch, Write
 from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
+from lab.simulation.checks.requests import Operation, Request
+from lab.simulation.diagram import Condition, End, Recording, draw
+from lab.simulation.runs import settings
+from lab.simulation.runs.run import Trial, run
+from lab.simulation.trace import Topic, Trace, describe, describe_request
 from raftnode.network import codec
 from raftnode.network.codec import PeerMessage
 from raftnode.network.proposals import Proposals, Propose

@@ -16,7 +16,7 @@ from tests.support.processes import Process
 ROOT = Path(__file__).parents[4]
 PROGRAM = """
 import os, signal, sys, time
-from fileserver.lab.workers import workers
+from lab.workers import workers
 
 def work(seconds):
     os.write(1, b"working\\n")

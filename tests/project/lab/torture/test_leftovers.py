@@ -3,8 +3,8 @@
 import shutil
 import tempfile
 
-from fileserver.lab.cli.torture import remove_leftovers, temporary_directory
-from fileserver.lab.torture.network import namespaces
+from lab.cli.torture import remove_leftovers, temporary_directory
+from lab.torture.network import namespaces
 
 NO_PROCESS = 2**22 + 1
 """Linux has no higher process ids than 2**22."""

@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.config import Address
-from fileserver.lab.linearizability.history import (
+from lab.linearizability.history import (
     Append,
     Cas,
     Delete,
@@ -32,14 +32,14 @@ from fileserver.lab.linearizability.history import (
     Written,
     digest_of,
 )
-from fileserver.lab.replies import BadReply, Reply, ReplyBuffer
-from fileserver.lab.torture.injection.plan import GAP_MAX_US, GAP_MIN_US, PAUSE_MAX_US, FaultKind, Plan, make_plan
-from fileserver.lab.torture.network.impairments import CUT, NONE, Impairment, Impairments
-from fileserver.lab.torture.network.proxy_network import ProxyNetwork
-from fileserver.lab.torture.network.shapes import Shape, all_links, cut_links, stages
-from fileserver.lab.torture.network.tun_network import link_of
-from fileserver.lab.torture.wire import encode, outcome_of
-from fileserver.lab.torture.workload import FILES_IN_USE, OPERATIONS_MAX, UNKNOWN_MAX, Workload
+from lab.replies import BadReply, Reply, ReplyBuffer
+from lab.torture.injection.plan import GAP_MAX_US, GAP_MIN_US, PAUSE_MAX_US, FaultKind, Plan, make_plan
+from lab.torture.network.impairments import CUT, NONE, Impairment, Impairments
+from lab.torture.network.proxy_network import ProxyNetwork
+from lab.torture.network.shapes import Shape, all_links, cut_links, stages
+from lab.torture.network.tun_network import link_of
+from lab.torture.wire import encode, outcome_of
+from lab.torture.workload import FILES_IN_USE, OPERATIONS_MAX, UNKNOWN_MAX, Workload
 from tests.support.partitions import can_agree
 
 MINUTE_US = 60_000_000

@@ -7,9 +7,9 @@ from random import Random
 
 import trio
 
-from fileserver.lab.torture.network.proxy_network import ProxyNetwork
-from fileserver.lab.torture.servers import Servers
 from fileserver.local_cluster.readiness import ask_statuses
+from lab.torture.network.proxy_network import ProxyNetwork
+from lab.torture.servers import Servers
 
 IDS = (1, 2, 3)
 

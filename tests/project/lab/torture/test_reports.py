@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.history import (
+from lab.linearizability.checker import check
+from lab.linearizability.history import (
     NotFound,
     Operation,
     Read,
@@ -20,12 +20,12 @@ from fileserver.lab.linearizability.history import (
     Written,
     found,
 )
-from fileserver.lab.torture.clients import Record
-from fileserver.lab.torture.failover import Failovers
-from fileserver.lab.torture.injection.disk_faults import damage
-from fileserver.lab.torture.injection.faults import FaultFailed, FaultResult, Reservations
-from fileserver.lab.torture.injection.plan import FaultKind, Plan, Target, make_plan
-from fileserver.lab.torture.report import Load, Report
+from lab.torture.clients import Record
+from lab.torture.failover import Failovers
+from lab.torture.injection.disk_faults import damage
+from lab.torture.injection.faults import FaultFailed, FaultResult, Reservations
+from lab.torture.injection.plan import FaultKind, Plan, Target, make_plan
+from lab.torture.report import Load, Report
 
 MINUTE_US = 60_000_000
 SERVERS = range(1, 6)

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from fileserver.lab.torture.injection.schedule import STALL_SECONDS, Schedule
+from lab.torture.injection.schedule import STALL_SECONDS, Schedule
 
 
 async def times_of(schedule, *planned_seconds):

@@ -12,9 +12,9 @@ import pytest
 from crc32c import crc32c
 
 from fileserver.host.blob_format import BlobDamaged, footer_bytes
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk
 from fileserver.model.content.blobs import BLOCK_BYTES, BlobId, as_blocks
 from fileserver.server.blobs.directory import BlobDirectory
+from lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
 

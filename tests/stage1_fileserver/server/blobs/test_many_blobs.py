@@ -16,7 +16,6 @@ import trio.lowlevel
 from crc32c import crc32c
 
 from fileserver.host.blob_format import footer_bytes
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.versions import BLOB_BUNDLES_SINCE, BLOBS_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
@@ -30,6 +29,7 @@ from fileserver.server.blobs.sweeper import Sweeper
 from fileserver.store.content import blob_table
 from fileserver.store.content.medium import digest_of
 from fileserver.store.store import Store
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.attachments import ApplicationMessage
 from raftnode.network.inbox import Inbox
 from raftnode.node.trio_runtime import TrioRuntime

@@ -10,7 +10,6 @@ import pytest
 import trio
 from crc32c import crc32c
 
-from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
@@ -22,6 +21,7 @@ from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
+from lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, opened

@@ -9,12 +9,12 @@ import pytest
 
 from fileserver.config import Address
 from fileserver.config.servers import server_at
-from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from fileserver.model.commands import Proposal, Write
 from fileserver.server.directory.new_cluster import make_new_cluster
 from fileserver.server.directory.replay import replay
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
+from lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.sessions.entries import encode_batch as encode_entry
 from raftnode.sessions.entries import encode_open_session
 from raftnode.storage.log_format import StorageIdentity

@@ -21,12 +21,12 @@ from http.client import HTTPException
 from random import Random
 from typing import Final
 
-from fileserver.lab.bench.cpu import ProcessGone, cpu_us
-from fileserver.lab.bench.local import children_of, process_figure, temporary_directory
-from fileserver.lab.bench.secure_cluster import PATIENCE_SECONDS, SecureCluster, secure_cluster
 from fileserver.local_cluster.launcher import NotReady
 from fileserver.server.frontends.limits import raise_open_files_limit
 from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT
+from lab.bench.cpu import ProcessGone, cpu_us
+from lab.bench.local import children_of, process_figure, temporary_directory
+from lab.bench.secure_cluster import PATIENCE_SECONDS, SecureCluster, secure_cluster
 from tests.stage5_evidence.fuzzing.costs.checks import MIB, Finding
 from tests.stage5_evidence.fuzzing.costs.recipes import Recipe, encode, repeated, single
 from tests.stage5_evidence.fuzzing.costs.vocabulary import WEB_TEMPLATES, is_command

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from fileserver.lab.simulation.options import Load
+from lab.simulation.options import Load
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     LEADER_WITHIN_US,
     MILLISECOND_US,

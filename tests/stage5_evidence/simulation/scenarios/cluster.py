@@ -1,12 +1,12 @@
 """A simulated cluster that is controlled by a script: only its faults and its requests happen.
 
 Theory of operation
-    :class:`SimulatedCluster` wraps a :class:`~fileserver.lab.simulation.simulation.Simulation`: real servers on a
+    :class:`SimulatedCluster` wraps a :class:`~lab.simulation.simulation.Simulation`: real servers on a
     simulated network, disks and clocks. A scenario lets time pass (`run_for`, `wait`), cuts and repairs links, crashes,
     restarts and pauses servers, sends requests, and looks at the state of servers. The simulation checks Raft's
     properties at every step, and every reply, so a scenario asserts only what is particular to it.
 
-    `finish` ends all faults and checks that the cluster recovers (:mod:`fileserver.lab.simulation.recovery`).
+    `finish` ends all faults and checks that the cluster recovers (:mod:`lab.simulation.recovery`).
 
 Invariants
     The same seed and script give the same run, so scripts must draw all random numbers from `SimulatedCluster.rng`.
@@ -21,20 +21,20 @@ from typing import TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.checks.requests import Request
-from fileserver.lab.simulation.cluster.faults import FaultInjector
-from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
-from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.cluster.simulated_disk import Survival
-from fileserver.lab.simulation.cluster.tcp import Channel
-from fileserver.lab.simulation.options import Load, RunOptions
-from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.watcher import Watcher
-from fileserver.lab.torture.network.shapes import Link
 from fileserver.model.commands import Proposal, Write
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT
+from lab.simulation.checks.requests import Request
+from lab.simulation.cluster.faults import FaultInjector
+from lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
+from lab.simulation.cluster.server import SimulatedServer
+from lab.simulation.cluster.simulated_disk import Survival
+from lab.simulation.cluster.tcp import Channel
+from lab.simulation.options import Load, RunOptions
+from lab.simulation.simulation import Simulation
+from lab.simulation.watcher import Watcher
+from lab.torture.network.shapes import Link
 from raftnode.network import codec
 from raftnode.sessions.replica import Results
 from raftnode.sessions.submissions import Submission

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import compress
 
-from fileserver.lab.linearizability.history import (
+from fileserver.model import commands, queries
+from lab.linearizability.history import (
     Action,
     Append,
     Cas,
@@ -19,10 +20,9 @@ from fileserver.lab.linearizability.history import (
     Touch,
     Write,
 )
-from fileserver.lab.simulation.checks.requests import Request
-from fileserver.lab.simulation.environment import Record
-from fileserver.lab.torture.wire import outcome_of
-from fileserver.model import commands, queries
+from lab.simulation.checks.requests import Request
+from lab.simulation.environment import Record
+from lab.torture.wire import outcome_of
 
 
 def operations_of(history: Sequence[Record]) -> list[Operation]:

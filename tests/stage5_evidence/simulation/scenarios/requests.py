@@ -11,14 +11,14 @@ from typing import TypeAlias
 
 import attrs
 
-from fileserver.lab import replies
-from fileserver.lab.simulation.checks.requests import Operation, Request
-from fileserver.lab.simulation.clients.line_client import SimulatedClient
-from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import ANY_VERSION, Append, Cas, Delete, Touch, Write
 from fileserver.model.queries import Read, Stat
 from fileserver.model.values import replace
+from lab import replies
+from lab.simulation.checks.requests import Operation, Request
+from lab.simulation.clients.line_client import SimulatedClient
+from lab.simulation.cluster.server import SimulatedServer
+from lab.simulation.environment import Environment
 
 LATENCY_US = 100
 """The delay from a client to its server."""

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from typing import TypeAlias
 
-from fileserver.lab.simulation.trace import Trace
+from lab.simulation.trace import Trace
 from tests.stage5_evidence.simulation.scenarios.cluster import Settings, SimulatedCluster
 
 SEEDS = 2

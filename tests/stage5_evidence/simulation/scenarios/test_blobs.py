@@ -10,9 +10,9 @@ import errno
 import attrs
 
 from fileserver.host.blob_format import file_name
-from fileserver.lab.simulation.cluster.simulated_disk import Call
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.blobs.messages import BUNDLE, Kind, decode
+from lab.simulation.cluster.simulated_disk import Call
 from raftnode.attachments import ApplicationMessage
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     NO_LOAD,

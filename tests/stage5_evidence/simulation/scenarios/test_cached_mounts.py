@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from fileserver.lab.simulation.programs.mounts import PROMPT_SECONDS, TRUST_SECONDS, Mount
+from lab.simulation.programs.mounts import PROMPT_SECONDS, TRUST_SECONDS, Mount
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 from tests.support.simulation.mounts import FLOCK, NEW, Process, Work, play

@@ -11,7 +11,7 @@
 
 from __future__ import annotations
 
-from fileserver.lab.torture.network.shapes import Shape, cut_links
+from lab.torture.network.shapes import Shape, cut_links
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario

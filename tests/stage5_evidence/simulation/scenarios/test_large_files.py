@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from fileserver.lab.simulation.cluster.network import LinkQuality
+from lab.simulation.cluster.network import LinkQuality
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     MILLISECOND_US,
     RAFT,

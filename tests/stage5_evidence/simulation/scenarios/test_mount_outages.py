@@ -8,9 +8,9 @@ from functools import partial
 
 import pytest
 
-from fileserver.lab.simulation.programs.mounts import Descriptor, Mount
-from fileserver.lab.simulation.programs.program import TIMEOUT_SECONDS
 from fileserver.mount.lease import LEASE_SECONDS
+from lab.simulation.programs.mounts import Descriptor, Mount
+from lab.simulation.programs.program import TIMEOUT_SECONDS
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 from tests.support.simulation.mounts import FLOCK, Process, Work, play

@@ -1,4 +1,4 @@
-"""Every shape of a broken network (`fileserver/lab/torture/network/shapes.py`) among 3, 5 and 7 servers.
+"""Every shape of a broken network (`lab/torture/network/shapes.py`) among 3, 5 and 7 servers.
 
 Where the shape leaves a server that hears a majority and is heard by it, one comes to lead and to serve within a few
 seconds, and stays: no row of elections. Where it leaves none, nothing is acknowledged. After healing all is well.
@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.torture.network.shapes import Links, Shape, stages
+from lab.torture.network.shapes import Links, Shape, stages
 from tests.stage5_evidence.simulation.scenarios.cluster import Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds

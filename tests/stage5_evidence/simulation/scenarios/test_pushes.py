@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.server.blobs.messages import AHEAD, Kind, Step
 from fileserver.server.blobs.pusher import UNNAMED_US_MAX
+from lab.simulation.cluster.network import LinkQuality
 from raftnode.attachments import ApplicationMessage
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     MILLISECOND_US,

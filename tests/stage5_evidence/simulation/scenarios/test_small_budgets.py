@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.server.service.batches import ChangeBatch
+from lab.simulation.runs import settings
+from lab.simulation.runs.run import Trial, run
 from tests.support.effort import first
 
 

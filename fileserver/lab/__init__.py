@@ -1,4 +1,0 @@
-"""Tools that test and measure the product: simulation, torture, linearizability, benchmarks.
-
-The product never imports anything from here.
-"""
