@@ -25,6 +25,7 @@ import attrs
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.batches import status_of
 from fileserver.backup.dumps import DumpedFiles, Interrupted, dump_of
+from fileserver.backup.file_times import EarlierTimes
 from fileserver.backup.manifest import FILES, MANIFEST, OTHER, SourceCluster, Summary, summary_of
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
@@ -256,7 +257,7 @@ class Series:
             query = replace(query, known=previous.fingerprints() if previous else b"")
             with opened_directory(incomplete, os.O_NOFOLLOW) as descriptor, dump_of(client, query) as dump:
                 progress.start(dump.head.files)
-                writer = TreeWriter(descriptor, dump, previous, progress)
+                writer = TreeWriter(descriptor, dump, previous, EarlierTimes([it.path for it in backups]), progress)
                 writer.write(number, cluster)
                 if newest and not query.with_keys:  # The owner may have no permission for keys.
                     self._keep_owner(descriptor, newest)

@@ -5,7 +5,10 @@ file system itself says which paths it can't have, be it for their length, their
 An earlier name can also take a path: the file ``a`` displaces ``a/b``. Such files are saved in ``other/``, as are locks
 and paths with a component that is empty, ``.`` or ``..``.
 
-A server closes the connection of a client that stops reading. So an unchanged file that can't be linked stays empty
+Tools that compare only sizes and times must be able to update a copy of the previous backup. So a path in ``other/`` is
+derived from its content, and any other file gets a time of its own (:mod:`fileserver.backup.file_times`).
+
+A server closes the connection of a client that stops reading. So an unchanged file that isn't linked stays empty
 until the dump has ended, and is copied then.
 """
 
@@ -13,6 +16,7 @@ from __future__ import annotations
 
 import errno
 import os
+import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
@@ -20,6 +24,7 @@ from itertools import chain
 from typing import Final
 
 from fileserver.backup.dumps import DumpedFiles, Interrupted
+from fileserver.backup.file_times import EarlierTimes
 from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Manifest, Record, SourceCluster, Summary, write_manifest
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
@@ -39,7 +44,6 @@ from raftnode import portable
 _BAD_PATH: Final = frozenset(
     (errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EILSEQ, errno.ENOENT)
 )
-_OTHERS_PER_FOLDER: Final = 1000
 _FEW_FILES: Final = 100
 """So many are flushed one by one, because flushing a whole file system also waits for other programs' data."""
 UNFLUSHED_BYTES_MAX: Final = 64 << 20
@@ -54,7 +58,9 @@ _CHANGED: Final = "the previous backup was changed or removed while this one was
 class TreeWriter:
     """Writes one backup."""
 
-    def __init__(self, descriptor: int, dump: DumpedFiles, previous: Previous | None, progress: Progress) -> None:
+    def __init__(
+        self, descriptor: int, dump: DumpedFiles, previous: Previous | None, times: EarlierTimes, progress: Progress
+    ) -> None:
         self.dump: Final = dump
         self.fetched_bytes = 0
         self.copied = 0
@@ -63,11 +69,12 @@ class TreeWriter:
         """How many current files aren't at their paths."""
         self._top: Final = descriptor
         self._previous: Final = previous
+        self._times: Final = times
         self._progress: Final = progress
         device = os.fstat(descriptor).st_dev
         self._flushes_each: Final = dump.head.files <= _FEW_FILES or not FileSystems().can_flush_whole(device)
         self._last_folder = b""
-        self._others = 0
+        self._has_unfilled = False
         self._written: Final[dict[bytes, Record]] = {}
         """Large files that are new in this backup, by fingerprint."""
 
@@ -77,8 +84,12 @@ class TreeWriter:
         with open(self._create(MANIFEST.encode()), "wb") as file:
             write_manifest(file, self._manifest(number, cluster))
             file.flush()
+            found = os.fstat(file.fileno())
+            mtime_ns = self._times.distinct(MANIFEST.encode(), found.st_size, found.st_mtime_ns)
+            if mtime_ns != found.st_mtime_ns:
+                self._change_time(MANIFEST.encode(), mtime_ns)
             portable.flush(file.fileno())
-        if self.copied and self._previous:
+        if self._has_unfilled and self._previous:
             self._copy_unlinked(self._previous)
         if self._flushes_each:
             for folder, *_ in os.fwalk(dir_fd=self._top):
@@ -114,7 +125,7 @@ class TreeWriter:
         yield Summary(number, dump.saved_files, len(lost), cluster=cluster)
 
     def _save(self, name: Name, file: File) -> Record | None:
-        """Save a file's content at its path if possible, and otherwise under a number."""
+        """Save a file's content at its path if possible, and otherwise in ``other/``."""
         fingerprint = self.dump.fingerprints.popleft() if self.dump.fingerprints else _NO_FINGERPRINT
         old = self._previous.find(fingerprint) if self._previous else None
         is_empty = not (old or file.size)
@@ -134,9 +145,19 @@ class TreeWriter:
             self.displaced += 1
         if is_empty:
             return None
-        self._others += 1
-        path = b"%b%d/%d" % (OTHER, self._others // _OTHERS_PER_FOLDER, self._others)
-        return self._save_at(path, file, fingerprint, old)
+        return self._save_at(self._other_path(name, file, fingerprint), file, fingerprint, old)
+
+    def _other_path(self, name: Name, file: File, fingerprint: bytes) -> bytes:
+        """Return an unused path that is the same in each backup, and that no other content ever gets."""
+        content = secrets.token_bytes() if fingerprint == _NO_FINGERPRINT else fingerprint
+        own_name, _, _ = name.partition(SEPARATOR)  # The details of a kept version change as it ages.
+        digest = sha256(b"%b %d %b" % (content, file.version, own_name))
+        while True:
+            digits = digest.hexdigest().encode()
+            path = b"%b%b/%b" % (OTHER, digits[:2], digits[2:32])
+            if not os.access(path, os.F_OK, dir_fd=self._top):
+                return path
+            digest.update(b"again")  # A file and its row can have the same version and content.
 
     def _save_at(self, path: bytes, file: File, fingerprint: bytes, old: Record | None) -> Record:
         if (folder := parent_of(path)) != self._last_folder:
@@ -146,20 +167,46 @@ class TreeWriter:
         source = self._previous.source
         if not source.is_intact(old):
             raise Interrupted(_CHANGED)
+        record = old
+        if path != old.path:
+            record = old._replace(path=path)
+            mtime_ns = self._time_for(record, os.lstat(old.path, dir_fd=source.descriptor))
+            if mtime_ns != old.mtime_ns:  # Hard links share their time.
+                return self._save_unfilled(record, mtime_ns)
         try:
             os.link(old.path, path, src_dir_fd=source.descriptor, dst_dir_fd=self._top, follow_symlinks=False)
         except OSError:  # File systems refuse links with many different errors. Any other problem stops the copy too.
-            _, found = self._write(self._create(path), (), file.modified_us * 1000, is_final=not old.size)
+            record = self._save_unfilled(record, old.mtime_ns)
             self.copied += 1
-            return old._replace(path=path, mtime_ns=found.st_mtime_ns)
-        return old if path == old.path else old._replace(path=path)
+        return record
+
+    def _save_unfilled(self, record: Record, mtime_ns: int) -> Record:
+        """Create an empty file, which gets its content from the previous backup later."""
+        _, found = self._write(self._create(record.path), (), mtime_ns, is_final=not record.size)
+        self._has_unfilled = True
+        return record._replace(mtime_ns=found.st_mtime_ns)
+
+    def _time_for(self, record: Record, shared: os.stat_result | None = None) -> int:
+        """Return the record's time, or a later one if its file would pass for other content at its path."""
+        if record.path.startswith(OTHER) or (self._previous and self._previous.has(record)):
+            return record.mtime_ns
+        return self._times.distinct(record.path, record.size, record.mtime_ns, shared)
+
+    def _change_time(self, path: bytes, mtime_ns: int) -> int:
+        """Return the time for the file's record, since the file system may round it."""
+        try:
+            os.utime(path, ns=(mtime_ns, mtime_ns), dir_fd=self._top)
+            return os.lstat(path, dir_fd=self._top).st_mtime_ns
+        except OSError:  # Some network file systems have no times.
+            return mtime_ns
 
     def _save_new(self, path: bytes, file: File, fingerprint: bytes) -> Record:
         """Save content that the previous backup lacks.
 
         A file that was edited under a retention rule arrives a second time, as the base of its kept versions.
         """
-        if first := self._written.get(fingerprint):
+        first = self._written.get(fingerprint)
+        if first and self._time_for(first._replace(path=path)) == first.mtime_ns:
             with suppress(OSError):
                 os.link(first.path, path, src_dir_fd=self._top, dst_dir_fd=self._top, follow_symlinks=False)
                 return first._replace(path=path)
@@ -167,6 +214,8 @@ class TreeWriter:
         checksum, found = self._write(self._create(path), pieces, file.modified_us * 1000)
         self.fetched_bytes += found.st_size
         record = Record(checksum, found.st_size, found.st_mtime_ns, fingerprint, path)
+        if (mtime_ns := self._time_for(record)) != record.mtime_ns:
+            record = record._replace(mtime_ns=self._change_time(path, mtime_ns))
         is_worth_linking = fingerprint != _NO_FINGERPRINT and record.size >= _REMEMBERED_BYTES_MIN
         if is_worth_linking and len(self._written) < _REMEMBERED_FILES_MAX:
             self._written[fingerprint] = record

@@ -18,7 +18,8 @@ import pytest
 
 from fileserver.backup import tree_writer
 from fileserver.backup.archive import BadBackup
-from fileserver.backup.restoring import check
+from fileserver.backup.file_times import COMPARED_BACKUPS
+from fileserver.backup.restoring import check, restore
 from fileserver.client import BadRequestError, Client, NoSuchFileError, VersionError
 from fileserver.model.names import name_of
 from tests.stage1_fileserver.cli.syncing import exfat as exfat  # noqa: PLC0414 - a fixture
@@ -89,6 +90,70 @@ def test_every_remaining_backup_of_a_random_history_restores_its_instant(tmp_pat
     assert (tmp_path / "latest").resolve() == saved.path
     for path in tmp_path.glob("2*"):
         assert restored(path) == instants[path]
+
+
+def local_files(backup: Path) -> dict[tuple, bytes]:
+    """Return each content by what identifies it to rsync, or in ``other/`` by its path alone."""
+    found = {}
+    for path in filter(Path.is_file, backup.rglob("*")):
+        relative, status = path.relative_to(backup), path.stat()
+        looks = () if relative.parts[0] == "other" else (status.st_size, status.st_mtime_ns // 10**9)
+        found[(relative, *looks)] = path.read_bytes()
+    return found
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+@pytest.mark.parametrize("seed", range(int(os.environ.get("BACKUP_SEEDS", "3"))))
+def test_no_file_of_a_random_series_passes_for_another(
+    tmp_path: Path, seed: int, has_links: bool, request: pytest.FixtureRequest
+) -> None:
+    """This also holds across a restore, and for a copy that has missed some backups."""
+    if not has_links:
+        request.getfixturevalue("without_links")
+    chance, earlier = Random(seed), []
+    names = ["a", "k/a", "k/b c", "../c", "k/d", "e"]
+    for is_restored in (False, True):
+        with new_cluster() as client:
+            if is_restored:
+                restore(client, tmp_path / "latest", Count())
+            client.keep("k/")
+            for _ in range(6):
+                with client.transaction() as changes:
+                    for name in chance.sample(names, 3):
+                        changes.write(name, chance.randbytes(chance.choice((3, 3, 70_000))))
+                for _ in range(chance.randrange(8)):
+                    change(client, chance)
+                    with suppress(NoSuchFileError):
+                        client.rename(*chance.sample(names, 2))
+                path = back_up(client, tmp_path).path
+                check(path)
+                files = local_files(path)
+                for age, old in enumerate(reversed(earlier)):
+                    for key in files.keys() & old.keys():
+                        if age < COMPARED_BACKUPS or key[0].parts[0] == "other":
+                            assert files[key] == old[key], key
+                earlier.append(files)
+
+
+def test_unchanged_files_keep_their_paths_and_times(tmp_path: Path) -> None:
+    """Otherwise they would be sent off site again."""
+    with new_cluster() as client:
+        client.keep("k/")
+        with client.transaction() as changes:
+            for name in "abc":
+                changes.write(f"k/{name}", name * 200_000)
+        first = back_up(client, tmp_path).path
+        client.rename("k/b", "k/a")
+        second = back_up(client, tmp_path)
+        third = back_up(client, tmp_path)
+    with new_cluster() as client:
+        restore(client, third.path, Count())
+        refetched = back_up(client, tmp_path).path
+    kept = [*third.path.glob("other/*/*")]
+    assert (second.fetched_bytes, third.fetched_bytes, bool(kept)) == (0, 0, True)
+    assert (second.path / "files/k/a").samefile(third.path / "files/k/a")
+    assert {*second.path.glob("other/*/*")} == {second.path / it.relative_to(third.path) for it in kept}
+    assert (refetched / "files/k/c").stat().st_mtime_ns == (first / "files/k/c").stat().st_mtime_ns
 
 
 def test_content_is_not_fetched_again_after_a_rename_new_attributes_or_being_kept(tmp_path: Path) -> None:
