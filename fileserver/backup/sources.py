@@ -25,6 +25,7 @@ from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import File, Name
 from fileserver.platforms.held_directory import HeldDirectory
 from fileserver.protocol.reply_parser import Item, Streamed
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 
 class DamagedContent(BadBackup):
@@ -66,6 +67,11 @@ class OpenBackup(ABC):
     @abstractmethod
     def verify(self) -> str:
         """Check whatever the `outline` hasn't read, and return the checksum of the backup."""
+
+    def has_only_empty_folders(self) -> bool:
+        """Return whether the backup has no files, and no kept versions of any."""
+        files = (each for page in self.outline().pages() for each in page.files)
+        return all(name.partition(SEPARATOR)[0].endswith(b"/") and not file.size for name, file in files)
 
 
 Place: TypeAlias = Path | BinaryIO

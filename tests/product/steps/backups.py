@@ -148,8 +148,9 @@ def _restore_all_but(world, damaged):
 @step("backup", is_costly=True, begins_here=(True, False))
 def back_up_both_clusters(world, begins_here):
     """A job that reaches another cluster names the first one's backups, and removes none of them."""
-    # An empty backup displaces no other one, however old that is.
-    assume(not world.unchecked and world.here.model.tree.files and world.there.model.tree.files)
+    # An empty backup displaces no other one, however old that is, and isn't sent.
+    assume(not world.unchecked)
+    assume(all(any(not path.endswith("/") for path in it.model.tree.files) for it in (world.here, world.there)))
     series, newest = world.directory / f"backups-{world.number()}", {}
     world.cleanups.callback(shutil.rmtree, series, ignore_errors=True)
     first, second = (world.here, world.there) if begins_here else (world.there, world.here)

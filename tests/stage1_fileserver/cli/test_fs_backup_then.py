@@ -56,15 +56,38 @@ def test_a_command_that_spoils_the_backup_fails_and_displaces_no_other(fs: Run, 
     assert (tmp_path / "latest/files/a").read_text() == "green"
 
 
-def test_an_empty_replacement_is_not_sent_off_site(fs: Run, tmp_path: Path) -> None:
-    fs("write", "a", "red")
-    fs("backup", "--into", tmp_path)
-    with standalone_server() as new:
-        done = invoke("fs", "--servers", str(new), "backup", "--into", tmp_path, "--then", "touch ../sent")
-    assert (done.returncode, b"wasn't run" in done.stderr, (tmp_path / "sent").exists()) == (5, True, False)
+@pytest.mark.parametrize("replaces_cluster", [False, True])
+@pytest.mark.parametrize("folders", [(), ("bucket/", "bucket/inner/")])
+def test_an_empty_backup_is_not_sent_but_counts(
+    fs: Run, tmp_path: Path, folders: tuple[str, ...], replaces_cluster: bool
+) -> None:
+    if replaces_cluster:
+        fs("write", "a", "red")
+        fs("backup", "--into", tmp_path)
+    with standalone_server() as new, Client([new]) as client:
+        for folder in folders:
+            client.keep(folder)
+            client.write(folder, b"")
+        done = invoke("fs", "--servers", str(new), "backup", "--into", tmp_path, "--then", "touch ../sent", "--json")
+        assert last_backup(new)
+    assert (done.returncode, b"wasn't run" in done.stderr, (tmp_path / "sent").exists()) == (0, True, False)
+    assert "error" not in json.loads(done.stdout)
+
+
+@pytest.mark.parametrize(("name", "content"), [("empty", b""), ("../odd", b"x"), ("folder/", b"x"), ("kept/a", b"x")])
+def test_a_backup_with_anything_else_is_sent(
+    fs: Run, alone: Address, tmp_path: Path, name: str, content: bytes
+) -> None:
+    with Client([alone]) as client:
+        client.keep("kept/")
+        client.write(name, content)
+        client.delete_all("kept/")
+    assert fs("backup", "--into", tmp_path, "--then", "touch ../sent").returncode == 0
+    assert (tmp_path / "sent").exists()
 
 
 def test_the_command_does_not_run_while_latest_is_an_old_copy(fs: Run, alone: Address, tmp_path: Path) -> None:
+    fs("write", "a", "red")
     (tmp_path / "latest").mkdir()  # As after scp -r, which follows symbolic links.
     arguments = "backup", "--into", tmp_path, "--then", "touch ../sent"
     done = fs(*arguments)
@@ -76,6 +99,7 @@ def test_the_command_does_not_run_while_latest_is_an_old_copy(fs: Run, alone: Ad
 
 def test_the_command_gets_no_credentials(alone: Address, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Client([alone]) as client:
+        client.write("a", b"red")
         token = client.users.add("root", admin=[""])
     variables = {"QUINTET_USER": "root", "QUINTET_TOKEN": token, "QUINTET_TO_TOKEN": token, "RESTIC_PASSWORD": "own"}
     for name, value in variables.items():
@@ -111,6 +135,7 @@ def test_json_is_not_mixed_with_the_commands_output(fs: Run, alone: Address, tmp
 def test_a_signal_stops_the_commands_children_and_unlocks_the_directory(
     fs: Run, alone: Address, tmp_path: Path
 ) -> None:
+    fs("write", "a", "red")
     child = shlex.join(["sh", "-c", "echo started; exec sleep 600"])
     command = program_command("fs", "--servers", str(alone), "backup", "--into", str(tmp_path), "--then", f"{child}; :")
     with Process(command, env=program_environment(), stdout=subprocess.PIPE) as backup:

@@ -123,6 +123,7 @@ def test_health_reports_a_job_whose_command_has_never_succeeded(tmp_path):
     with cluster(backup_age_max=1) as servers:
         fs(servers, "users", "add", "root", "--admin", "")
         fs(servers, "users", "add", "job", "--backup")
+        fs(servers, "write", "a", "red")
         fs(servers, "backup", "--into", tmp_path, "--then", "false", status=5)
         waiting = "health", "--wait", "1m"
         eventually(lambda: "no backup has succeeded" in fs(servers, *waiting), "the failing job isn't reported")

@@ -100,7 +100,8 @@ def backup(
 
     With --then, the backup counts in status and health only if COMMAND succeeds and leaves its files unchanged.
     Otherwise the exit status is 5. COMMAND doesn't inherit your credentials for the cluster. Other local users can
-    see its text, so keep secrets in a file that it reads.
+    see its text, so keep secrets in a file that it reads. A backup that has nothing but empty folders counts without
+    running COMMAND.
     """
     if then is not None and not then.strip():  # An unset variable would pass for a command that has succeeded.
         raise click.UsageError("--then needs a command, but it is empty")

@@ -11,7 +11,6 @@ from fileserver.backup.series import LATEST, Series
 from fileserver.backup.sources import opened
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.confirmation import confirm_loss
-from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 
 def check_latest(path: Path, *, is_check: bool, is_full: bool, yes: bool, is_dry_run: bool) -> None:
@@ -23,7 +22,9 @@ def check_latest(path: Path, *, is_check: bool, is_full: bool, yes: bool, is_dry
         warn(f"warning: {doubt}")
         return
     remedy = "name the directory of the backup that you want"
-    if _has_only_empty_folders(path):
+    with opened(path, salvages=True) as source:
+        is_empty = source.has_only_empty_folders()
+    if is_empty:
         fail(f"nothing was restored, because {path} contains nothing but empty folders; {doubt}: {remedy}")
     confirm_loss(doubt, f"Restore {LATEST} anyway?", yes=yes, is_dry_run=is_dry_run, remedy=remedy)
 
@@ -41,9 +42,3 @@ def _doubt_about(path: Path, *, is_full: bool) -> str | None:
         if is_full and (other := series.of_other_cluster(summary)):
             return f"{meaning}, but {shlex.quote(str(other))} is a backup of another cluster"
     return None
-
-
-def _has_only_empty_folders(path: Path) -> bool:
-    with opened(path, salvages=True) as source:
-        names = (name for page in source.outline().pages() for name, _ in page.files)
-        return all(name.partition(SEPARATOR)[0].endswith(b"/") for name in names)

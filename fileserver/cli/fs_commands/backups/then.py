@@ -15,7 +15,7 @@ from typing import Final
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.series import LATEST, Saved
 from fileserver.backup.sources import DirectorySource
-from fileserver.cli.common import explain, interruptible
+from fileserver.cli.common import explain, interruptible, warn
 from fileserver.cli.fs_commands import lock_guard
 from fileserver.cli.fs_commands.backups.reporting import counted
 from fileserver.host.process.caller_environment import caller_environment
@@ -30,6 +30,9 @@ _CLEANUP_SECONDS: Final = 10
 
 def run_in(saved: Saved, command: str, *, may_use_stdout: bool) -> tuple[str, bool]:
     """Run a shell command in a backup. Return why it has failed, if it has, and whether the backup is still intact."""
+    if _is_empty(saved.path):  # Off site, it would replace the backups that a rebuilt cluster is waiting for.
+        warn("the command of --then wasn't run, because the backup is empty: it has nothing but empty folders")
+        return "", True
     if saved.awaits_restore:  # Off site, this backup would pass for the latest one.
         return "the command of --then wasn't run, because the cluster is new and has no files: restore it first", True
     if saved.is_latest_stale:  # A command that goes through latest would succeed in sending an old backup.
@@ -47,6 +50,14 @@ def run_in(saved: Saved, command: str, *, may_use_stdout: bool) -> tuple[str, bo
         how = f"exited with {status}" if status > 0 else f"was killed by signal {-status}"
         return f"the command of --then {how}: {saved.path} is complete, but doesn't count as the last backup", True
     return "", True
+
+
+def _is_empty(backup: Path) -> bool:
+    try:
+        with closing(DirectorySource(backup)) as source:
+            return source.has_only_empty_folders()
+    except (BadBackup, OSError):
+        return False
 
 
 def _run(command: str, directory: Path, stdout: int | None) -> int:
