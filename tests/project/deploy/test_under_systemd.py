@@ -567,7 +567,8 @@ def test_a_new_cluster_is_restored_from_the_nightly_jobs_copy_off_site(make_mach
         settings = settings.replace(shown, real)
     settings += "export SSL_CERT_FILE=/etc/offsite-ca.pem AWS_EC2_METADATA_DISABLED=true"
     configure = (
-        f"echo '{settings}' >/etc/offsite.env; echo '{remote.run('cat /var/lib/quintet/ca.pem')}' >/etc/offsite-ca.pem"
+        f"echo {shlex.quote(settings)} >/etc/offsite.env; "
+        f"echo '{remote.run('cat /var/lib/quintet/ca.pem')}' >/etc/offsite-ca.pem"
     )
 
     def last_backup() -> str:

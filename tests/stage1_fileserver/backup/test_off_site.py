@@ -14,7 +14,7 @@ import pytest
 from fileserver.client import Client
 from tests.support.backups.series import everything, restored
 from tests.support.clusters import program_command
-from tests.support.deployment.manual import local_restic_recipe, manual
+from tests.support.deployment.manual import RESTIC_PASSWORD, local_restic_recipe, manual
 from tests.support.programs import invoke
 from tests.support.standalone import standalone_server
 from tests.support.without_raft import server_without_raft
@@ -135,6 +135,7 @@ def test_restic(office: Office, tmp_path: Path) -> None:
     creating, saving, restoring = local_restic_recipe(tmp_path)
     fetching = restoring.splitlines()[0].replace("/backups/recovered", str(office.copy))
     office.run(creating)
+    office.run(f"RESTIC_PASSWORD={shlex.quote(RESTIC_PASSWORD)} restic --repo /backups/restic snapshots")
     for _ in office.nights():
         office.run(f"{saving}\nrm -rf {office.copy}; {fetching}")
         office.check_copy()

@@ -11,6 +11,7 @@ from tests.support.systemd_machines import ROOT
 BACKUP: Final = "sudo quintet-fs backup --into /backups/quintet --keep 30 --service"
 MOUNT: Final = "sudo quintet-fs mount shop/ /mnt/shop --service"
 OPERATOR: Final = "quintet-fs --user operator"
+RESTIC_PASSWORD: Final = "pa$sword #1"
 
 
 def manual(line: str) -> str:
@@ -34,9 +35,9 @@ def blocks(page: str, heading: str) -> list[str]:
 def local_restic_recipe(directory: Path) -> tuple[str, str, str]:
     """Return the lines that create, fill and restore from a repository in a directory, without root or systemd."""
     settings = directory / "offsite.env"
-    settings.write_text(
-        f"export RESTIC_REPOSITORY={directory}/restic RESTIC_CACHE_DIR={directory}/cache RESTIC_PASSWORD=x"
-    )
+    shown = blocks("backups.md", "Keeping a copy elsewhere")[1]
+    filled = shown.replace("s3:https://s3.example.com/offsite", f"{directory}/restic")
+    settings.write_text(f"{filled.replace('THE-PASSWORD', RESTIC_PASSWORD)}export RESTIC_CACHE_DIR={directory}/cache")
     sending, restoring = (
         block.replace("sudo ", "").replace(" --service", "").replace("/etc/offsite.env", str(settings))
         for block in blocks("backups.md", "Keeping a copy elsewhere")[2:4]
