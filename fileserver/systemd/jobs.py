@@ -23,6 +23,9 @@ from fileserver.systemd.requirements import ServiceError
 from fileserver.systemd.unit import adapted, command_in, mounts_for, quoted, shipped, this_program
 
 _BACKUP: Final = "quintet-backup"
+_BACKUP_HOME: Final = f"{BACKUP_JOB_DIRECTORY}/home"
+"""For the settings and caches of the programs in ``--then``."""
+_BACKUP_FOLLOWER: Final = f"{_BACKUP}-members.service"
 _MOUNT: Final = "quintet-mount"
 _COPY: Final = "quintet-copy"
 _NOTIFY: Final = "quintet-notify"
@@ -99,12 +102,28 @@ class Job:
     def prepare(self) -> None:
         """Create the system user and the directories. The job of an earlier run may still be running."""
         os.umask(0o022)  # Root's own umask may close new parents.
-        service.add_user(self.system_user, "Quintet job")
+        service.add_user(self.system_user, "Quintet job", _BACKUP_HOME if self.system_user == _BACKUP else "/")
         for login in self.logins:
             self._provide(login.path.parent)
         for directory in self.directories:
             self._provide(directory)
         write_durably(self._unfinished, "")
+
+    def update_home(self) -> str | None:
+        """Give a home to a backup user from 0.13.0 or earlier, since ssh and Java ignore ``HOME``. Return a warning."""
+        if self.system_user != _BACKUP or os.path.expanduser(f"~{_BACKUP}") != "/":
+            return None
+        is_following = service.is_active(_BACKUP_FOLLOWER)
+        try:
+            self._provide(Path(_BACKUP_HOME))
+            service.stop(_BACKUP_FOLLOWER)  # usermod refuses a user who has processes.
+            service.run("usermod", "--home", _BACKUP_HOME, _BACKUP)
+        except (ServiceError, OSError) as error:
+            return f"warning: ssh in --then won't find {_BACKUP_HOME}/.ssh yet, perhaps because a backup runs: {error}"
+        finally:
+            if is_following:
+                service.run("systemctl", "start", _BACKUP_FOLLOWER)
+        return None
 
     def _provide(self, directory: Path) -> None:
         """Create a directory that the job can write to, also on a share that squashes root or has fixed owners."""
@@ -201,17 +220,16 @@ def backup_job(directory: Path, arguments: Sequence[str]) -> Job:
     """Return the nightly backup, without checking the machine."""
     timer = f"{_BACKUP}.timer"
     unit = f"{_BACKUP}.service"
-    follower = f"{_BACKUP}-members.service"
     retries = (f"{_BACKUP}-retry.service", f"{_BACKUP}-disk.service")
     lines = {key: f"{key}={directory}" for key in ("RequiresMountsFor", "ReadWritePaths")}
     lines["EnvironmentFile"] = ""
-    # The command of --then needs a writable home for caches and settings, and the system user has none.
-    lines["Environment"] = f"Environment=XDG_CONFIG_HOME={BACKUP_JOB_DIRECTORY} HOME={BACKUP_JOB_DIRECTORY}/home"
+    # ssh runs its ProxyJump through SHELL, and the system user's shell is nologin.
+    lines["Environment"] = f"Environment=XDG_CONFIG_HOME={BACKUP_JOB_DIRECTORY} HOME={_BACKUP_HOME} SHELL=/bin/sh"
     lines["StateDirectory"] = f"StateDirectory={_BACKUP}/quintet {_BACKUP}/home"
     units = {
         timer: shipped(timer),
         unit: adapted(unit, _lines(_BACKUP, arguments) | lines),
-        follower: adapted(follower, _lines(_BACKUP, ["follow"])),
+        _BACKUP_FOLLOWER: adapted(_BACKUP_FOLLOWER, _lines(_BACKUP, ["follow"])),
         **{each: shipped(each) for each in retries},
     }
     return Job(_BACKUP, _BACKUP, units, [directory])

@@ -79,9 +79,9 @@ class SystemService:
         return is_changed and state().is_running
 
 
-def add_user(name: str, description: str) -> None:
+def add_user(name: str, description: str, home: str = "/") -> None:
     """Make a user of the system, unless it exists."""
-    run("systemd-sysusers", "--inline", f'u {name} - "{description}"')
+    run("systemd-sysusers", "--inline", f'u {name} - "{description}" {home}')
 
 
 def check_installable(program: Sequence[str], user: str, *units: str) -> None:

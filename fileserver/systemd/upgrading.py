@@ -104,6 +104,8 @@ def main() -> None:
     try:
         for job in installed_jobs(service.UNITS):
             _update(job)
+            if warning := job.update_home():
+                print(warning, file=sys.stderr)
     except (ServiceError, OSError) as error:
         sys.exit(str(error))
 

@@ -343,6 +343,8 @@ def _install(job: jobs.Job, accesses: Sequence[JobAccess], *, runs_now: bool = T
     permission are revoked last, when it has saved its files and systemd has replaced it.
     """
     job.prepare()
+    if warning := job.update_home():
+        warn(warning)
     for access in accesses:
         access.grant(job)
     for access in accesses:

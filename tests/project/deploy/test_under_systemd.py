@@ -22,6 +22,7 @@ from tests.support.clusters import PREVIOUS_RELEASE
 from tests.support.deployment.machines import (
     MakeMachines,
     copy_files,
+    install_packages,
     needs_machines,
     printed,
     refusal,
@@ -619,6 +620,58 @@ def test_a_new_cluster_is_restored_from_the_nightly_jobs_copy_off_site(make_mach
     new.run(f"{configure.replace(key, new_key)}\n{restoring}")
     assert new.run(f"{OPERATOR} read shop/paint") == "emerald"
     assert len(new.run(f"{OPERATOR} versions shop/paint").splitlines()) == 2
+
+
+def test_ordinary_tools_work_in_the_nightly_jobs_sandbox(make_machines: MakeMachines, tmp_path: Path) -> None:
+    """The job was installed by the previous release, whose user had no home."""
+    office, remote = make_machines(2, installed=False)
+    install_packages("openssh-client rsync borgbackup rclone awscli nodejs default-jdk-headless", office)
+    install_packages("openssh-server rsync borgbackup", remote)
+    copy_previous_release(office, tmp_path)
+    install_on(office, checkout="old")
+    found(office)
+    office.run(f"{OPERATOR} keep shop/ --days 30; {OPERATOR} write shop/paint red; {OPERATOR} write shop/paint blue")
+    office.run(f"{BACKUP}; quintet/bin/install")
+    assert show(office, "SubState", "quintet-backup-members") == ["running"]
+    copy_files(office, remote)
+    found(remote)
+
+    home, account = "/var/lib/quintet-backup/home", f"anna@{remote.address}"
+    creating, connecting = blocks("reference/jobs.md", "The nightly backup")
+    office.run(creating)
+    remote.run("useradd --create-home anna; mkdir ~anna/.ssh")
+    remote.run(f"echo '{office.run(f'cat {home}/.ssh/id_ed25519.pub')}' >~anna/.ssh/authorized_keys")
+    office.run(connecting.replace("backup@offsite.example.com", f"-o StrictHostKeyChecking=accept-new {account}"))
+    remote.run(f"{OPERATOR} mkdir offsite; {OPERATOR} users add office --write offsite/")
+    key = remote.run(f"{OPERATOR} users key office").split()[-1]
+    office.run(f"echo '{remote.run('cat /var/lib/quintet/ca.pem')}' >/etc/offsite-ca.pem")
+    java = 'class A { public static void main(String[] a) { System.out.print(System.getProperty("user.home")); } }'
+    office.run(f"echo '{java}' >{home}/A.java")
+    endpoint = f"https://{remote.address}:8380"
+    command = f"""
+        set -ex
+        ionice -c3 nice rsync -a --delete ./ {account}:by-rsync/
+        ssh -o ProxyCommand='ssh -W %h:%p {account}' {account} true
+        rclone --sftp-host {remote.address} --sftp-user anna --sftp-key-file ~/.ssh/id_ed25519 sync . :sftp:by-rclone
+        export BORG_REPO={account}:borg BORG_PASSPHRASE=hush
+        borg init --encryption repokey
+        borg create ::night .
+        export AWS_ACCESS_KEY_ID=office AWS_SECRET_ACCESS_KEY={key} AWS_EC2_METADATA_DISABLED=true
+        aws --endpoint-url {endpoint} --region us-east-1 --ca-bundle /etc/offsite-ca.pem s3 cp --recursive . s3://offsite
+        node -e 'os.networkInterfaces()'
+        test "$(java ~/A.java)" = {home}
+    """
+    office.run(f"{BACKUP} --then {shlex.quote(command)}")
+    remote.run("mkdir by-borg; cd by-borg; BORG_PASSPHRASE=hush borg extract ~anna/borg::night")
+    remote.run(f"{OPERATOR} get offsite/ by-aws")
+    for copy in ("~anna/by-rsync", "~anna/by-rclone", "by-borg", "by-aws"):
+        assert "1 kept version" in remote.run(f"quintet-fs restore --check {copy}")
+
+    # A new installation has the home from the start, and says that it hasn't tried the command.
+    remote.run(f"{OPERATOR} rm -r offsite/")
+    done = remote.attempt(f"{BACKUP} --then false")
+    assert (done.returncode, "the backup is empty" in done.stderr) == (0, True), done.stdout + done.stderr
+    assert remote.run("echo ~quintet-backup") == home
 
 
 def install_on(first: Machine, *others: Machine, checkout: str = "quintet") -> None:

@@ -35,9 +35,15 @@ def test_the_units_of_servers_differ_only_in_what_they_run() -> None:
     assert {each.partition("=")[0] for each in different} == {"Description", "ExecStart", "RequiresMountsFor"}
 
 
-def test_the_follower_of_a_backup_has_its_sandbox_without_its_directory() -> None:
+def test_a_backup_has_its_followers_sandbox_except_for_its_directory_and_the_needs_of_other_programs() -> None:
     backup, follower = (shipped(f"quintet-backup{each}.service").partition("sockets.")[2] for each in ("", "-members"))
-    assert settings(backup) ^ settings(follower) == {"ReadWritePaths=/backups/quintet"}
+    assert settings(backup) ^ settings(follower) == {
+        "ReadWritePaths=/backups/quintet",
+        "MemoryDenyWriteExecute=yes",
+        "RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX",
+        "RestrictAddressFamilies=AF_INET AF_INET6 AF_NETLINK AF_UNIX",
+        "SystemCallFilter=~@privileged @resources",
+    }
 
 
 def test_a_mount_stops_before_the_server_on_its_machine() -> None:

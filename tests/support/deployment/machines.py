@@ -14,7 +14,7 @@ from typing import Final
 import pytest
 
 from tests.support.deployment.manual import manual
-from tests.support.systemd_machines import ENVIRONMENT, Machine, Site
+from tests.support.systemd_machines import ENVIRONMENT, Machine, Site, sh
 
 DIRECTORY: Final = os.environ.get("QUINTET_MACHINES")
 needs_machines = pytest.mark.skipif(not DIRECTORY, reason="QUINTET_MACHINES isn't set")
@@ -48,6 +48,29 @@ def copy_files(source: Machine, target: Machine, paths: str = "opt/quintet usr/l
     """Copy files between machines, by default the installation, which is faster than installing again."""
     archive = subprocess.run(source.command(f"tar -cC / {paths}"), env=ENVIRONMENT, capture_output=True, check=True)
     subprocess.run(target.command("tar -xC /"), env=ENVIRONMENT, input=archive.stdout, check=True)
+
+
+def install_packages(packages: str, *machines: Machine) -> None:
+    """Install Debian packages. The machines have no network, so this one downloads them, and keeps them for later."""
+    site = machines[0].site
+    cache = site.directory / "apt"
+    for name in ("lists", "archives"):
+        (cache / name / "partial").mkdir(parents=True, exist_ok=True)
+    settings = {
+        "Dir::Etc::SourceList": site.tree / "etc/apt/sources.list",
+        "Dir::Etc::SourceParts": "-",
+        "Dir::State::Lists": cache / "lists",
+        "Dir::State::status": site.tree / "var/lib/dpkg/status",
+        "Dir::Cache": cache,
+    }
+    apt = ["apt-get", "-qq", *(f"--option={name}={value}" for name, value in settings.items())]
+    sh(*apt, "update")
+    sh(*apt, "install", "--download-only", "--no-install-recommends", *packages.split())
+    for machine in machines:
+        for source, target in {"lists": "lib/apt/lists", "archives": "cache/apt/archives"}.items():
+            archive = subprocess.run(["tar", "-cC", cache / source, "."], capture_output=True, check=True)
+            subprocess.run(machine.command(f"tar -xC /var/{target}"), env=ENVIRONMENT, input=archive.stdout, check=True)
+        machine.run(f"DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends {packages}")
 
 
 def printed(name: str, output: str) -> str:
