@@ -33,7 +33,7 @@ from fileserver.backup.saving import ATTEMPTS, EVERYTHING, may_start_over
 from fileserver.backup.sources import DirectorySource
 from fileserver.backup.tree_writer import TreeWriter
 from fileserver.client import Client, DeniedError
-from fileserver.client.sync.file_systems import FileSystems
+from fileserver.client.transfer.file_systems import FileSystems
 from fileserver.host.durable_file import flush_directory, make_directories, opened_directory
 from fileserver.model import queries
 from fileserver.model.values import replace

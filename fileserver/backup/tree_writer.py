@@ -30,7 +30,7 @@ from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
 from fileserver.backup.sources import DamagedContent
 from fileserver.client.selection.paths import ancestors_of, is_plain, parent_of
-from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, FileSystems, flush_whole
+from fileserver.client.transfer.file_systems import NEEDS_FSYNC_FIRST, FileSystems, flush_whole
 from fileserver.host.durable_file import flush_directory
 from fileserver.model.answers import FilePage
 from fileserver.model.content.contents import loaded_pieces

@@ -122,7 +122,7 @@ class AsyncClient(Operations):
         allow_loss: bool = False,
     ) -> Summary:
         """Upload a file or directory as `Client.put` does. Cancelling this leaves no file half written."""
-        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.transfer import methods  # noqa: PLC0415 - it takes time, and few need it
 
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, allow_loss=allow_loss)
         return await methods.await_in_thread(job.put, local, path)
@@ -159,7 +159,7 @@ class AsyncClient(Operations):
         allow_loss: bool = False,
     ) -> Summary:
         """Download a file or folder as `Client.get` does. Cancelling this leaves no file half written."""
-        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.transfer import methods  # noqa: PLC0415 - it takes time, and few need it
 
         job = methods.Job(
             self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown, allow_loss=allow_loss

@@ -647,7 +647,7 @@ class Client:
             IncompleteError: some files have failed, and the others are done.
             ClientError: the cluster has failed. Calling this again does the rest.
         """
-        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.transfer import methods  # noqa: PLC0415 - it takes time, and few need it
 
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, allow_loss=allow_loss)
         return methods.run_in_thread(job.put, local, path)
@@ -671,7 +671,7 @@ class Client:
         ``all_links`` allows symbolic links that point outside of the directory. Raises NoSuchFileError if there are no
         such files.
         """
-        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.transfer import methods  # noqa: PLC0415 - it takes time, and few need it
 
         job = methods.Job(
             self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown, allow_loss=allow_loss

@@ -71,7 +71,7 @@ FOLDERS = {
         "file_revert",
         "undo",
         "operations",
-        "sync",
+        "transfer",
         "client",
     ),
     "fileserver.server": (
@@ -247,7 +247,7 @@ def test_programs_use_only_the_public_interface_of_the_client() -> None:
     found = [
         each for top in ("fileserver", "lab") for each in findings(top, lambda it: not f"{it}.".startswith(private))
     ]
-    assert [each for each in found if "client/sync/" in each or not each.startswith("fileserver/client/")] == []
+    assert [each for each in found if "client/transfer/" in each or not each.startswith("fileserver/client/")] == []
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:

@@ -33,7 +33,7 @@ from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.nearby import list_nearby
 from fileserver.client.session import Reply, expect, run
-from fileserver.client.sync.report import Report
+from fileserver.client.transfer.report import Report
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal

@@ -17,7 +17,7 @@ from fileserver.backup.manifest import summary_of
 from fileserver.backup.restoring import check
 from fileserver.backup.sources import DirectorySource
 from fileserver.client import Client
-from fileserver.client.sync.file_systems import FileSystems
+from fileserver.client.transfer.file_systems import FileSystems
 from tests.support.backups.series import back_up, everything, new_cluster, restored, rot
 from tests.support.backups.series import client as client  # noqa: PLC0414 - a fixture
 from tests.support.backups.series import shared as shared  # noqa: PLC0414 - a fixture

@@ -16,7 +16,7 @@ from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.selection.choosing import select
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
-from fileserver.client.sync.transfer import Transfer
+from fileserver.client.transfer.transfer import Transfer
 from fileserver.model.access.users import GET, LIST
 from fileserver.model.commands import ANY_VERSION, AcceptChanges, Proposal, SetBucket, TrackChanges
 from fileserver.model.files import VERSION_MAX

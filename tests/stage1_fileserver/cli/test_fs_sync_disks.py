@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.client.sync.file_systems import FileSystems
+from fileserver.client.transfer.file_systems import FileSystems
 from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     changes,
     client,
@@ -112,9 +112,9 @@ def test_a_lost_write_is_noticed_although_another_program_has_heard_of_it(
 
     monkeypatch.setattr(os, "pwrite", lose_first_write)
     monkeypatch.setattr(FileSystems, "can_flush_whole", lambda *_: True)
-    monkeypatch.setattr("fileserver.client.sync.target.flush_whole", flush)
-    monkeypatch.setattr("fileserver.client.sync.target._FEW_FILES", 0)
-    monkeypatch.setattr("fileserver.client.sync.target._GROUP_FILES", 10)
+    monkeypatch.setattr("fileserver.client.transfer.target.flush_whole", flush)
+    monkeypatch.setattr("fileserver.client.transfer.target._FEW_FILES", 0)
+    monkeypatch.setattr("fileserver.client.transfer.target._GROUP_FILES", 10)
     assert fs("get", "t/", "out").returncode != 0
     assert contents(Path("out")) == old
 

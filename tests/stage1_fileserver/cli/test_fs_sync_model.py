@@ -171,7 +171,9 @@ def file_system(quirk: str, killed_after: int | None) -> Iterator[None]:
 
     names = ("open", "lstat", "readlink", "mkdir", "symlink", "rename", "unlink", "rmdir", "fchmod", "utime")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("fileserver.client.sync.target._in_progress", set())  # A killed process takes its memory along.
+        patch.setattr(
+            "fileserver.client.transfer.target._in_progress", set()
+        )  # A killed process takes its memory along.
         for name in names:
             patch.setattr(os, name, wrapped(getattr(os, name), name))
         yield

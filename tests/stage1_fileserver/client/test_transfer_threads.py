@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from fileserver.client.sync.file_systems import FileSystems
-from fileserver.client.sync.local import Directory
-from fileserver.client.sync.target import Replacement, Target
-from fileserver.client.sync.threads import in_thread
+from fileserver.client.transfer.file_systems import FileSystems
+from fileserver.client.transfer.local import Directory
+from fileserver.client.transfer.target import Replacement, Target
+from fileserver.client.transfer.threads import in_thread
 
 
 def test_the_task_gets_the_error_of_the_call(tmp_path) -> None:
@@ -40,8 +40,8 @@ def test_a_cancelled_task_leaves_no_call_running() -> None:
 
 def test_downloads_are_kept_if_their_flush_is_cancelled(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(FileSystems, "can_flush_whole", lambda *_: True)
-    monkeypatch.setattr("fileserver.client.sync.target.flush_whole", lambda _: None)
-    monkeypatch.setattr("fileserver.client.sync.target._FEW_FILES", 0)
+    monkeypatch.setattr("fileserver.client.transfer.target.flush_whole", lambda _: None)
+    monkeypatch.setattr("fileserver.client.transfer.target._FEW_FILES", 0)
     outcomes: list[OSError | None] = []
 
     async def download(target: Target) -> None:

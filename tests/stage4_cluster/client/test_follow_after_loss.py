@@ -14,8 +14,8 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
-from fileserver.client.sync import follow
-from fileserver.client.sync.remote import Remote
+from fileserver.client.transfer import follow
+from fileserver.client.transfer.remote import Remote
 from fileserver.model.health.status import ServerStatus
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke

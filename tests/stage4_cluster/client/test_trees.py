@@ -133,7 +133,7 @@ def held_flush(monkeypatch):
             has_begun.set()
             may_end.wait()
 
-    monkeypatch.setattr("fileserver.client.sync.target.flush_whole", flush)
+    monkeypatch.setattr("fileserver.client.transfer.target.flush_whole", flush)
     yield has_begun, may_end
     may_end.set()
 
@@ -178,5 +178,5 @@ async def test_two_downloads_into_one_directory_leave_each_other_alone(cluster, 
 
 
 def test_importing_the_client_does_not_import_what_only_trees_need():
-    code = "import sys, fileserver.client; print([m for m in sys.modules if m == 'anyio' or 'client.sync' in m])"
+    code = "import sys, fileserver.client; print([m for m in sys.modules if m == 'anyio' or 'client.transfer' in m])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, check=True).stdout == b"[]\n"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TextIO
 from fileserver.cli.common import discard_output, explain
 from fileserver.cli.fs_commands.confirmation import confirm_loss
 from fileserver.cli.terminal import is_terminal, one_line
-from fileserver.client.sync.report import Action
+from fileserver.client.transfer.report import Action
 
 if TYPE_CHECKING:
     from rich.progress import Progress

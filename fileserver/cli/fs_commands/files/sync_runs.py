@@ -27,12 +27,12 @@ from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, DeniedError, NotAppliedError
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
-from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
-from fileserver.client.sync.get import Get
-from fileserver.client.sync.put import Put
-from fileserver.client.sync.remote import Remote
-from fileserver.client.sync.report import Report, reason_for
-from fileserver.client.sync.transfer import Rules, Transfer
+from fileserver.client.transfer.ends import UsageError, transfers_to_get, transfers_to_put
+from fileserver.client.transfer.get import Get
+from fileserver.client.transfer.put import Put
+from fileserver.client.transfer.remote import Remote
+from fileserver.client.transfer.report import Report, reason_for
+from fileserver.client.transfer.transfer import Rules, Transfer
 from fileserver.host.process.caller_environment import caller_environment
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import name_of
@@ -141,7 +141,7 @@ class _Download:
 
     async def _follow(self, cluster: ClusterAccess) -> None:
         from fileserver.cli.fs_commands import watchdog  # noqa: PLC0415 - few commands need it
-        from fileserver.client.sync.follow import follow  # noqa: PLC0415 - it loads the watches
+        from fileserver.client.transfer.follow import follow  # noqa: PLC0415 - it loads the watches
 
         def stop(message: str) -> None:
             try:
@@ -168,7 +168,7 @@ class _Download:
         is_complete = await self._get.run()
         options = self._run.options
         if options.deletes and options.yes and not options.is_dry_run:
-            from fileserver.client.sync.origin import accept_origin  # noqa: PLC0415 - few commands need it
+            from fileserver.client.transfer.origin import accept_origin  # noqa: PLC0415 - few commands need it
 
             accept_origin(self._transfer)
         instant = self._transfer.client.shown_instant
@@ -264,7 +264,7 @@ class _Run:
             async with AsyncExitStack() as stack:
                 try:
                     if self.options.follows:
-                        from fileserver.client.sync.follow import plan_patiently  # noqa: PLC0415 - it loads the watches
+                        from fileserver.client.transfer.follow import plan_patiently  # noqa: PLC0415 - it loads the watches
 
                         transfers = await plan_patiently(lambda: connect_and_plan(stack), self.report)
                     else:

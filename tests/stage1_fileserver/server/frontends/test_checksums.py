@@ -5,7 +5,7 @@ from hashlib import md5
 
 import pytest
 
-from fileserver.client.sync.checksums import STORED, Digests
+from fileserver.client.transfer.checksums import STORED, Digests
 from fileserver.model.multipart import PART_BYTES_MIN, parse_parts
 from tests.support.fake_backend import Client
 

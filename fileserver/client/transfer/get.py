@@ -28,17 +28,17 @@ from fileserver.client.selection.paths import (
     parent_of,
     parents_of,
 )
-from fileserver.client.sync.announcements import Announcements
-from fileserver.client.sync.checksums import FASTEST, Digests
-from fileserver.client.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
-from fileserver.client.sync.local import LocalFile
-from fileserver.client.sync.losses import Losses
-from fileserver.client.sync.parallel import SMALL_BYTES, for_each
-from fileserver.client.sync.refusals import confirm_emptying, emptied_roots, local_side, remote_side
-from fileserver.client.sync.remote import RemoteFile
-from fileserver.client.sync.report import Meter, reason_for
-from fileserver.client.sync.target import Replacement, Target, Unrepresentable
-from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.client.transfer.announcements import Announcements
+from fileserver.client.transfer.checksums import FASTEST, Digests
+from fileserver.client.transfer.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
+from fileserver.client.transfer.local import LocalFile
+from fileserver.client.transfer.losses import Losses
+from fileserver.client.transfer.parallel import SMALL_BYTES, for_each
+from fileserver.client.transfer.refusals import confirm_emptying, emptied_roots, local_side, remote_side
+from fileserver.client.transfer.remote import RemoteFile
+from fileserver.client.transfer.report import Meter, reason_for
+from fileserver.client.transfer.target import Replacement, Target, Unrepresentable
+from fileserver.client.transfer.transfer import RemoteTree, Transfer
 from fileserver.model.attributes.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.names import name_of
 from fileserver.model.sqlite_files import database_of

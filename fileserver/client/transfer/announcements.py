@@ -8,7 +8,7 @@ from typing import Final
 from fileserver.client.errors import BadRequestError, GoneError
 from fileserver.client.history.log import read_log
 from fileserver.client.selection.paths import is_directory, parent_of
-from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.client.transfer.transfer import RemoteTree, Transfer
 from fileserver.model.names import name_of
 
 

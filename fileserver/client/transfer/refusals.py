@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from fileserver.client.selection.journals import Side, journals_among, journals_around, read_heads
 from fileserver.client.selection.paths import as_folder, is_directory
-from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.client.transfer.transfer import RemoteTree, Transfer
 from fileserver.model.keeping.kept import At
 from fileserver.model.names import name_of, path_of
 from fileserver.model.sqlite_files import MAGIC_BYTES

@@ -10,10 +10,10 @@ import attrs
 from fileserver.client.selection.choosing import Selection, may_read_all, select, select_file
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.paths import ancestors_of, as_folder, is_directory, last_of, parent_of
-from fileserver.client.sync.local import Directory, Tree
-from fileserver.client.sync.parallel import gathered
-from fileserver.client.sync.remote import Remote, RemoteFile, remote_file
-from fileserver.client.sync.report import Report
+from fileserver.client.transfer.local import Directory, Tree
+from fileserver.client.transfer.parallel import gathered
+from fileserver.client.transfer.remote import Remote, RemoteFile, remote_file
+from fileserver.client.transfer.report import Report
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of, path_of
 

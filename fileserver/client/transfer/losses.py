@@ -12,8 +12,8 @@ from typing import Final
 
 from fileserver.client.errors import BadRequestError, DeniedError, GoneError
 from fileserver.client.selection.paths import is_directory
-from fileserver.client.sync.remote import RemoteFile
-from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.client.transfer.remote import RemoteFile
+from fileserver.client.transfer.transfer import RemoteTree, Transfer
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import name_of
 

@@ -17,7 +17,7 @@ from fileserver.client.results import Instant
 from fileserver.client.selection.clashes import existing
 from fileserver.client.selection.paths import is_directory
 from fileserver.client.session import Session
-from fileserver.client.sync.checksums import Checksum, checksum_in
+from fileserver.client.transfer.checksums import Checksum, checksum_in
 from fileserver.model.attributes.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
 from fileserver.model.commands import Check, Proposal
 from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name

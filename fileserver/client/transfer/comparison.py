@@ -12,11 +12,11 @@ from io import FileIO
 from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError
-from fileserver.client.sync.checksums import FASTEST, Checksum, Digests
-from fileserver.client.sync.local import LocalFile
-from fileserver.client.sync.parallel import SMALL_BYTES
-from fileserver.client.sync.remote import RemoteFile
-from fileserver.client.sync.transfer import Transfer
+from fileserver.client.transfer.checksums import FASTEST, Checksum, Digests
+from fileserver.client.transfer.local import LocalFile
+from fileserver.client.transfer.parallel import SMALL_BYTES
+from fileserver.client.transfer.remote import RemoteFile
+from fileserver.client.transfer.transfer import Transfer
 
 _COMPARED_BYTES_MAX: Final = 1 << 20
 """Without a checksum, content up to this size is downloaded for each comparison."""

@@ -23,12 +23,12 @@ from fileserver.client.errors import DataLossError, IncompleteError, NoSuchFileE
 from fileserver.client.options import ClientOptions
 from fileserver.client.results import EscapedBytes, EscapedText, Summary, returned_path
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.sync.ends import transfers_to_get, transfers_to_put
-from fileserver.client.sync.get import Get
-from fileserver.client.sync.put import Put
-from fileserver.client.sync.remote import Remote
-from fileserver.client.sync.report import Action
-from fileserver.client.sync.transfer import Rules
+from fileserver.client.transfer.ends import transfers_to_get, transfers_to_put
+from fileserver.client.transfer.get import Get
+from fileserver.client.transfer.put import Put
+from fileserver.client.transfer.remote import Remote
+from fileserver.client.transfer.report import Action
+from fileserver.client.transfer.transfer import Rules
 from fileserver.model.names import path_of
 
 

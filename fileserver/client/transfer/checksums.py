@@ -10,7 +10,7 @@ from functools import partial
 from io import FileIO
 from typing import Final, NamedTuple
 
-from fileserver.client.sync.threads import in_thread
+from fileserver.client.transfer.threads import in_thread
 from fileserver.model.attributes.checksums import ALGORITHMS, Hash
 from fileserver.model.files import CHECKSUM_PREFIX
 from fileserver.platforms.entries import entries

@@ -9,9 +9,9 @@ from typing import Final
 
 import attrs
 
-from fileserver.client.sync.get import Get
-from fileserver.client.sync.report import Action
-from fileserver.client.sync.transfer import Transfer
+from fileserver.client.transfer.get import Get
+from fileserver.client.transfer.report import Action
+from fileserver.client.transfer.transfer import Transfer
 
 
 async def replaced_files(transfer: Transfer, *, includes_deleted: bool = False) -> list[bytes]:

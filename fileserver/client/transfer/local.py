@@ -16,7 +16,7 @@ from io import FileIO
 from typing import Final, NamedTuple
 
 from fileserver.client.selection.paths import SPECIAL_COMPONENTS, folded, last_of, parent_of
-from fileserver.client.sync.file_systems import FileSystems
+from fileserver.client.transfer.file_systems import FileSystems
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import may_be_short_name, why_forbidden
 

@@ -23,12 +23,12 @@ from fileserver.client.selection.pattern_mistakes import (
     corrected,
     with_subdirectories,
 )
-from fileserver.client.sync.local import Directory
-from fileserver.client.sync.parallel import gathered
-from fileserver.client.sync.preview import replaced_files
-from fileserver.client.sync.remote import Remote
-from fileserver.client.sync.report import Report
-from fileserver.client.sync.transfer import Rules, Transfer
+from fileserver.client.transfer.local import Directory
+from fileserver.client.transfer.parallel import gathered
+from fileserver.client.transfer.preview import replaced_files
+from fileserver.client.transfer.remote import Remote
+from fileserver.client.transfer.report import Report
+from fileserver.client.transfer.transfer import Rules, Transfer
 from fileserver.model.names import name_of, path_of
 from fileserver.platforms.local_names import may_be_short_name, why_forbidden, with_slashes
 

@@ -9,8 +9,8 @@ import os
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.sync.preview import replaced_files
-from fileserver.client.sync.transfer import Transfer
+from fileserver.client.transfer.preview import replaced_files
+from fileserver.client.transfer.transfer import Transfer
 
 _ATTRIBUTE: Final = "user.quintet.cluster"
 

@@ -22,14 +22,14 @@ from fileserver.client.selection.paths import (
     parent_of,
     parents_of,
 )
-from fileserver.client.sync.checksums import STORED, Digests
-from fileserver.client.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
-from fileserver.client.sync.local import LocalFile, Tree
-from fileserver.client.sync.parallel import SMALL_BYTES, for_each
-from fileserver.client.sync.refusals import confirm_emptying, emptied_roots, local_side, remote_side
-from fileserver.client.sync.remote import RemoteFile
-from fileserver.client.sync.report import Meter, reason_for
-from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.client.transfer.checksums import STORED, Digests
+from fileserver.client.transfer.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
+from fileserver.client.transfer.local import LocalFile, Tree
+from fileserver.client.transfer.parallel import SMALL_BYTES, for_each
+from fileserver.client.transfer.refusals import confirm_emptying, emptied_roots, local_side, remote_side
+from fileserver.client.transfer.remote import RemoteFile
+from fileserver.client.transfer.report import Meter, reason_for
+from fileserver.client.transfer.transfer import RemoteTree, Transfer
 from fileserver.model.attributes.metadata import (
     SPECIAL_KINDS,
     USUAL_DIRECTORY_PERMISSIONS,

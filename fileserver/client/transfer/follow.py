@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError
-from fileserver.client.sync.get import Get
-from fileserver.client.sync.losses import ClusterReplacedError
-from fileserver.client.sync.origin import confirm_origin, remember_origin
-from fileserver.client.sync.report import Report, reason_for
-from fileserver.client.sync.transfer import Transfer
+from fileserver.client.transfer.get import Get
+from fileserver.client.transfer.losses import ClusterReplacedError
+from fileserver.client.transfer.origin import confirm_origin, remember_origin
+from fileserver.client.transfer.report import Report, reason_for
+from fileserver.client.transfer.transfer import Transfer
 from fileserver.client.watches.grace import GracePeriod
 from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.names import name_of

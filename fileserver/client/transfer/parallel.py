@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from typing import Final, TypeVar
 
 from fileserver.client.errors import BadRequestError, ClientError, LockHeldError
-from fileserver.client.sync.report import Meter, Report, reason_for
+from fileserver.client.transfer.report import Meter, Report, reason_for
 from fileserver.model.errors import Reason
 
 SMALL_BYTES: Final = 256 << 10

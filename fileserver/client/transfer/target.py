@@ -17,9 +17,9 @@ from io import FileIO
 from typing import Final, NamedTuple
 
 from fileserver.client.selection.paths import is_directory, last_of, parent_of
-from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, flush_whole
-from fileserver.client.sync.local import Directory, LocalFile, temporary_name, writer_of
-from fileserver.client.sync.threads import in_thread
+from fileserver.client.transfer.file_systems import NEEDS_FSYNC_FIRST, flush_whole
+from fileserver.client.transfer.local import Directory, LocalFile, temporary_name, writer_of
+from fileserver.client.transfer.threads import in_thread
 from fileserver.model.attributes.metadata import permissions_of
 from fileserver.platforms.entries import entries
 from raftnode.portable import flush
