@@ -28,7 +28,7 @@ _LIMITS = {
         "store.tables.copy_table.NAMES_MIN": 3,
     },
     "fs": {"client.operations.PAGE_FILES": 2},
-    "cp": {"cli.fs_commands.files.organizing._TRANSACTION_FILES": 2},
+    "cp": {"cli.fs_commands.files.bulk_job.TRANSACTION_FILES": 2},
     "revert": {"client.undo.applying.BATCH_FILES": 2},
     "undo": {"client.undo.applying.BATCH_FILES": 2},
     "restore": {"backup.batches.BATCH_FILES": 2, "backup.partial.writing._BATCH_FILES": 2},

@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.cli.common import fail, warn
-from fileserver.cli.fs_commands.admin.users import shown_prefix
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.job_logins import is_safe_source

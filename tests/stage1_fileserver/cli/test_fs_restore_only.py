@@ -18,7 +18,7 @@ import pytest
 from fileserver.backup.partial.selection import SMALL_BYTES, Choice, ChosenFiles, Entry
 from fileserver.backup.partial.writing import Writer
 from fileserver.backup.sources import opened
-from fileserver.cli.fs_commands.files.sync_report import PrintedReport
+from fileserver.cli.fs_commands.files.transfer_report import PrintedReport
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.config import Address

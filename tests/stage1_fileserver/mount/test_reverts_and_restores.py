@@ -11,7 +11,7 @@ from contextlib import closing
 
 import pytest
 
-from fileserver.cli.fs_commands.files import reverting
+from fileserver.cli.fs_commands.files import revert
 from fileserver.client import LockHeldError, OutcomeUnknownError
 from fileserver.client.history import mount_locks
 from fileserver.client.undo import applying
@@ -48,7 +48,7 @@ def assert_refused(done, folder):
 
 @pytest.mark.parametrize("options", [(), ("--exclude", "*-shm")])
 def test_a_revert_of_only_the_log_waits_for_the_database(database, fs, b, client, folder, options, monkeypatch):
-    for module in (applying, reverting):
+    for module in (applying, revert):
         monkeypatch.setattr(module, "BATCH_FILES", 2)
     command = "revert", "-r", folder, "--at", str(client.write(f"{folder}mark", b"")), *options
     for name in "abc":

@@ -6,7 +6,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.cli import fs
-from fileserver.cli.fs_commands.files import organizing
+from fileserver.cli.fs_commands.files import bulk_job
 from fileserver.client import Client
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import NoReplyError
@@ -61,7 +61,7 @@ def disrupt(monkeypatch, cluster, client):
     ids=["rm", "mv", "cp"],
 )
 def test_each_file_is_changed_and_reported_once(monkeypatch, capfd, command, left, created, changes_per_file):
-    monkeypatch.setattr(organizing, "BY_PREFIX_FILES_MAX", 100)  # Only large folders are changed in parts.
+    monkeypatch.setattr(bulk_job, "BY_PREFIX_FILES_MAX", 100)  # Only large folders are changed in parts.
     with testing.cluster(3) as cluster, Client(cluster.servers) as client:
         with client.transaction() as transaction:
             for name in NAMES:

@@ -9,7 +9,7 @@ from contextlib import suppress
 import click
 
 from fileserver.cli.common import warn
-from fileserver.cli.fs_commands.admin.users import shown_prefix
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
 from fileserver.cli.fs_commands.confirmation import can_ask, confirm, confirm_loss
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import print_json

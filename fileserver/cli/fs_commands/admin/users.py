@@ -1,4 +1,4 @@
-"""The commands of ``bin/fs`` for admins: ``users`` and ``quota``."""
+"""``bin/fs users``: show and change users, their permissions and their secrets."""
 
 from __future__ import annotations
 
@@ -10,32 +10,28 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any, Final
 
-import attrs
 import click
 
 from fileserver.cli.common import PathOption, PlainNumber, fail, warn
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, visible_name, warn_of_odd_prefix
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess, secret_of
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes, shown
 from fileserver.cli.outcome import CHANGED_JSON
-from fileserver.cli.terminal import is_terminal, one_line, visible
-from fileserver.cli.units import Count, Size, WholeDuration
+from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.cli.units import WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
-from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import Quota, explicit_permissions, requested_permissions
-from fileserver.client.arguments import encode_client, encode_prefix
-from fileserver.client.explicit_prefixes import explicit_prefix, prefix_to_remove, starred
-from fileserver.client.session import expect, run
+from fileserver.client.access.users import explicit_permissions, requested_permissions
+from fileserver.client.arguments import encode_client
+from fileserver.client.explicit_prefixes import starred
+from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, LEVELS, Permission
-from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
-from fileserver.model.queries import GetRights
 from fileserver.model.s3.buckets import bucket_of
 
 _ANYONE: Final = ANYONE.decode()
@@ -104,23 +100,8 @@ def _permissions(command: Callable[..., None]) -> Any:
     return with_permissions
 
 
-def warn_of_odd_prefix(subject: str, prefix: str) -> None:
-    """Warn of a prefix that probably covers no files."""
-    if warning := prefix_warning(subject, prefix):
-        warn(f"warning: {warning}")
-
-
-def shown_prefix(prefix: bytes) -> str:
-    """Return a prefix as it can be typed."""
-    return _shown_name(starred(prefix)) or "''"
-
-
-def _shown_name(name: bytes) -> str:
-    return visible(shown(name.decode("utf-8", "replace")))
-
-
 def _shown_public(level: str, prefix: bytes) -> str:
-    return _shown_name(prefix) if level == "get-file" else shown_prefix(prefix)
+    return visible_name(prefix) if level == "get-file" else shown_prefix(prefix)
 
 
 @click.group(invoke_without_command=True)
@@ -462,71 +443,3 @@ def _warn_of_public_files(client: Client) -> None:
             others = f", like {len(prefixes) - 1:,} more in that bucket," if len(prefixes) > 1 else ""
             first = min(prefixes)
             warn(f"warning: {first} stays public{others} until you delete its bucket's policy with an S3 client")
-
-
-@click.command()
-@click.argument("prefix", required=False, shell_complete=complete_name)
-@click.option("--bytes", "size", type=Size(), help="Maximum total size, such as 10GiB; 0 means unlimited.")
-@click.option("--files", type=Count(), metavar="N", help="Maximum number of files, such as 10k; 0 means unlimited.")
-@click.option("--none", "is_none", is_flag=True, help="Remove the quota.")
-@JSON
-@click.pass_obj
-def quota(
-    cluster: ClusterAccess, prefix: str | None, size: int | None, files: int | None, is_none: bool, as_json: bool
-) -> None:
-    """Set a quota for the files under PREFIX, or list all quotas.
-
-    A quota limits the total of all files whose names begin with PREFIX. Each line of the list shows the prefix, the
-    bytes used and allowed, and the files used and allowed. A limit of 0 means unlimited. Omitted limits are unchanged.
-    Kept versions count like files; keep shows their share.
-
-    PREFIX must be empty, or end in one of / - _ . : *
-    """
-    has_limit = size is not None or files is not None
-    if prefix is None and (has_limit or is_none):
-        raise click.UsageError("name the quota's PREFIX, such as logs/, or '' for all files")
-    if prefix is not None and has_limit == is_none:
-        raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with only --none")
-    cluster.act_as_admin()
-    with cluster.connected() as client:
-        if prefix is None:
-            for each in client.users.quotas():
-                if as_json:
-                    print_json(**attrs.asdict(each))
-                    continue
-                print(shown_prefix(each.prefix), _usage(each))
-            return
-        refuse_ambiguous_prefixes(client, prefix)
-        changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
-    if not is_none:
-        warn_of_odd_prefix("the quota for", prefix)
-    if as_json:
-        print_json(changed=changed)
-
-
-def _usage(quota: Quota) -> str:
-    """Return a quota's numbers. Scripts parse them, so only a terminal gets labels."""
-    if not is_terminal(sys.stdout):
-        return f"{quota.used_bytes} {quota.bytes_max} {quota.used_files} {quota.files_max}"
-    bytes_max, files_max = (f"{limit:,}" if limit else "unlimited" for limit in (quota.bytes_max, quota.files_max))
-    return f"{quota.used_bytes:,} of {bytes_max} bytes, {quota.used_files:,} of {files_max} files"
-
-
-def _change_quota(client: Client, typed: bytes, size: int | None, files: int | None, *, removes: bool) -> bool:
-    """Set or remove a quota, and return whether that was a change."""
-    quotas = {each.prefix: each for each in client.users.quotas()}
-    old = quotas.get(prefix_to_remove(typed, quotas) if removes else explicit_prefix(typed, quotas))
-    old_size, old_files = (old.bytes_max, old.files_max) if old else (0, 0)
-    if size is None:
-        size = old_size
-    if files is None:
-        files = old_files
-    if removes:
-        size = files = 0
-    elif not (size or files):
-        raise BadRequestError("a quota needs a limit; remove it with --none")
-    is_same = (size, files) == (old_size, old_files)
-    if is_same and expect(Status, run(client.session.call(GetRights()))).values["is_admin"]:  # Others are denied below.
-        return False
-    client.users.set_quota(typed, bytes_max=size, files_max=files)
-    return True

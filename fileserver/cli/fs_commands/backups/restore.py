@@ -18,7 +18,7 @@ from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.sources import DamagedContent, opened, why_absent
 from fileserver.cli.common import PathOption, fail, interruptible, warn
-from fileserver.cli.fs_commands.admin.users import shown_prefix
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
 from fileserver.cli.fs_commands.backups.latest import check_latest
 from fileserver.cli.fs_commands.backups.reporting import (
     Bar,

@@ -16,8 +16,8 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.backups.reporting import path_in_backup, warn_of_unverified
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import looks_misplaced, why_odd
+from fileserver.cli.fs_commands.files.transfer_report import PrintedReport
 from fileserver.cli.terminal import one_line
 from fileserver.client import BadRequestError, Client, ClientError
 from fileserver.client.arguments import encode_prefix

@@ -11,7 +11,7 @@ from click.shell_completion import CompletionItem
 from fileserver.cli.fs_commands.completion import complete_path
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.files import sync_runs
+from fileserver.cli.fs_commands.files import transfer_runs
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
 
@@ -56,7 +56,7 @@ def put(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
     If the source has no files, --delete asks before it empties the target; a script needs --yes. Separating a SQLite
     database from its journal is refused with status 3.
     """
-    sync_runs.put(cluster, *_split(arguments), sync_runs.Options(**options))
+    transfer_runs.put(cluster, *_split(arguments), transfer_runs.Options(**options))
 
 
 @click.command()
@@ -81,7 +81,7 @@ def get(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
     If the source has no files, --delete asks before it empties the target; a script needs --yes. Separating a SQLite
     database from its journal is refused with status 3.
     """
-    sync_runs.get(cluster, *_split(arguments), sync_runs.Options(**options))
+    transfer_runs.get(cluster, *_split(arguments), transfer_runs.Options(**options))
 
 
 def _split(arguments: Sequence[str]) -> tuple[Sequence[str], str | None]:

@@ -11,7 +11,8 @@ from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.listing import describe_fate, print_line
+from fileserver.cli.fs_commands.files.info import describe_fate
+from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_file_json
 from fileserver.cli.fs_commands.past_names import find_past_name

@@ -1,18 +1,16 @@
-"""The commands of ``bin/fs`` that decide which earlier versions stay: ``keep`` and ``purge``."""
+"""``bin/fs keep``: show and change retention rules."""
 
 from __future__ import annotations
 
 import os
-import shlex
-import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
-from typing import Final
+from contextlib import contextmanager, nullcontext
 
 import attrs
 import click
 
-from fileserver.cli.common import PlainNumber, fail, warn
+from fileserver.cli.common import warn
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, warn_of_odd_prefix
 from fileserver.cli.fs_commands.admin.rule_changes import (
     confirm_change,
     confirm_unlock,
@@ -23,42 +21,23 @@ from fileserver.cli.fs_commands.admin.rule_changes import (
     set_rule,
     warn_unless_members_restricted,
 )
-from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_of_odd_prefix
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import print_line
-from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.past_names import find_past_name, was_folder
-from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes, shown, with_slash
+from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.units import Days
-from fileserver.client import BadRequestError, Client, ClientError, NoSuchFileError, Rule
+from fileserver.client import Client, NoSuchFileError, Rule
 from fileserver.client.arguments import encode_prefix, keep_command
-from fileserver.client.history.former_names import (
-    earlier_versions,
-    former_name,
-    former_name_outside,
-    has_earlier_versions,
-    last_rename,
-)
-from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names, renamed_across
 from fileserver.client.history.past import leave_out_command
 from fileserver.client.history.rules import list_rules, rule_prefix
 from fileserver.client.results import ruled
-from fileserver.client.session import run, versions_in
-from fileserver.host.process.exit_status import Exit
+from fileserver.client.session import run
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListVersions
 from fileserver.protocol.details import format_date
-
-_ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
-"""Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
-_PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove them all for good, run"
 
 
 @click.command()
@@ -244,99 +223,3 @@ def _actions(rule: LifecycleRule) -> Iterator[str]:
         yield "delete markers without versions"
     if rule.abort_days:
         yield f"unfinished uploads after {counted(rule.abort_days, 'day')}"
-
-
-@click.command(cls=FileCommand)
-@click.argument("name", shell_complete=complete_name)
-@click.option("-r", "-R", "--recursive", is_flag=True, help="NAME is a folder: include all files below it.")
-@click.option("--version", type=PlainNumber(), help="Remove only this version (see versions).")
-@click.pass_obj
-def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | None) -> None:
-    """Permanently delete the earlier versions of a file.
-
-    This covers both kept versions and the history, but not the current version. purge -r test matches the folder test/,
-    never test2. Only an admin can purge, and it can't be undone: --at no longer works for the times when those versions
-    existed. The servers erase the data from disk in the background. If any version is protected, nothing is purged.
-
-    If a rename has left versions under another name, such as an editor's temporary file, purge names it and exits
-    with 5. That name needs a purge of its own, since it may also have versions of unrelated files.
-    """
-    if recursive and version is not None:
-        raise click.UsageError("--version is for a single file, and can't be combined with -r")
-    if not name:
-        raise click.UsageError("NAME is empty, which would stand for all files: name a file or a folder")
-    cluster.act_as_admin()
-    with cluster.connected() as client:
-        encoded = find_past_name(client, name, changes=True)
-        # The purge removes the traces of a rename.
-        others = other_names(client.session, encoded, recursive=recursive, version=version)
-        is_cut_short = not others.is_complete
-        if is_cut_short:
-            rest = renamed_across(client.session, encoded, recursive=recursive, version=version)
-            others = OtherNames(sorted({*others.names, *rest.names}), rest.is_complete)
-        is_unfinished = not others.is_complete
-        has_unknown_name = False
-        if version is None:
-            others, has_unknown_name = _with_former_names(client, encoded, others, recursive=recursive)
-        count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
-    warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
-    for other in others.names:
-        text = shown(other.decode("utf-8", "replace"), sys.stderr)
-        warn(f"a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command_line('purge', text)}")
-    if not others.is_complete:
-        warn("warning: the search for renames was cut short: if these files have had other names, purge those too")
-    if others.names:
-        fail(
-            f"the purge is incomplete: versions remain under {counted(len(others.names), 'other name')}",
-            Exit.PARTLY_DONE,
-        )
-    if is_unfinished:
-        fail("the purge may be incomplete: other names may still have versions", Exit.PARTLY_DONE)
-    # A purge with nothing to remove is no failure, or this file could never be purged with success.
-    if is_cut_short and has_unknown_name and count:
-        fail("the purge may be incomplete: the file was renamed, and its former name wasn't found", Exit.PARTLY_DONE)
-
-
-def _with_former_names(client: Client, name: bytes, others: OtherNames, *, recursive: bool) -> tuple[OtherNames, bool]:
-    """Add the name before the last rename if it has any versions, and one such name for the files of a folder.
-
-    Also return whether the file was renamed from a name that is unknown.
-    """
-    names = {*others.names}
-    has_unknown_name = False
-    if recursive and (outside := former_name_outside(client.session, with_slash(name))):
-        names.add(outside)
-    with suppress(ClientError):
-        if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name, LISTED_MAX))))):
-            former = former_name(client.session, renamed)
-            if former is None:
-                has_unknown_name = True
-            elif has_earlier_versions(client.session, former):
-                names.add(former)
-    return OtherNames(sorted(names), others.is_complete and not has_unknown_name), has_unknown_name
-
-
-def _purge_version(client: Client, name: bytes, version: int) -> int:
-    try:
-        return client.purge(name, version)
-    except NoSuchFileError as error:
-        advice = f"see versions {shlex.quote(str(error.name))}"
-        raise NoSuchFileError(f"version {version} of {error.name} isn't kept; {advice}") from None
-
-
-def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
-    """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
-    text = name.decode("utf-8", "replace")
-    if recursive and was_folder(client, name):
-        return client.purge_all(with_slash(name)) or _ONLY_HISTORY
-    if not name.endswith(b"/"):
-        earlier = earlier_versions(client.session, name)
-        count = client.purge(name) or earlier
-        if count or client.exists(name):
-            return count
-    prefix = with_slash(name)
-    if recursive and not is_too_long(prefix):
-        client.purge_all(prefix)  # The servers' logs may have files that the history has forgotten.
-    if not recursive and was_folder(client, name):
-        raise BadRequestError(f"{text} is a folder: add -r to include all its files")
-    raise NoSuchFileError(f"there is no such file or folder, and no kept version: {text}")

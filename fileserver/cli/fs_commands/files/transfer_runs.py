@@ -21,8 +21,8 @@ import click
 from fileserver.cli.common import end_by_signal, fail, handled_signals
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target, refuse_remote_target
+from fileserver.cli.fs_commands.files.transfer_report import PrintedReport
 from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, DeniedError, NotAppliedError
 from fileserver.client.plain_asyncio import asyncio_session

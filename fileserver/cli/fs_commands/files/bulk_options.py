@@ -1,0 +1,27 @@
+"""The arguments and options that ``mv``, ``cp`` and ``rm`` share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+from fileserver.cli.fs_commands.completion import complete_name
+
+SOURCES: Final = click.argument("sources", nargs=-1, required=True, metavar="SOURCE...", shell_complete=complete_name)
+TARGET: Final = click.argument("target", shell_complete=complete_name)
+RECURSIVE_HELP: Final = "Include folders and their contents."
+REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)
+"""Accepted for those who type it. Targets are always replaced."""
+DRY_RUN: Final = click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done.")
+JSON_LINES: Final = click.option(
+    "--json", "as_json", is_flag=True, help="List what is done as JSON, one file per line."
+)
+TARGETS_HELP: Final = """\b
+SOURCE TARGET   a/x becomes
+a/x    b        b, or b/x if b is a folder
+a/x    b/       b/x
+a      b        b/x, or b/a/x if b is a folder
+a/     b        b/x
+
+With several sources, TARGET is a folder, and each source keeps its name inside it."""

@@ -1,0 +1,40 @@
+"""``bin/fs rm``: delete files and folders."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.connection import ClusterAccess
+from fileserver.cli.fs_commands.files.bulk_job import BulkJob
+from fileserver.cli.fs_commands.files.bulk_options import DRY_RUN, JSON_LINES, RECURSIVE_HELP
+from fileserver.cli.fs_commands.files.selection import finders_for
+from fileserver.model.s3.buckets import is_bucket
+
+
+@click.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
+@click.option("-r", "-R", "--recursive", is_flag=True, help=RECURSIVE_HELP)
+@click.option("-f", "--force", is_flag=True, help="Ignore names that don't exist.")
+@DRY_RUN
+@JSON_LINES
+@click.pass_obj
+def rm(
+    cluster: ClusterAccess, names: Sequence[str], recursive: bool, force: bool, dry_run: bool, as_json: bool
+) -> None:
+    """Delete files and folders.
+
+    rm -r test deletes the folder test/, never test2. A folder of up to 5,000 files is deleted atomically, and a larger
+    one in batches. If the disk can't hold all the versions that a retention rule would keep, the files are deleted one
+    at a time, for as long as they fit.
+    """
+    with cluster.connected() as client:
+        job = BulkJob(client, "delete", dry_run, as_json)
+        selections = job.select(names, *finders_for(recursive), may_be_missing=force)
+        for bucket in filter(is_bucket, (each.prefix for each in selections)):
+            from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only buckets need these imports
+
+            left_behind.warn_of_leftovers(client, bucket)
+        job.run(selections)
