@@ -1,10 +1,12 @@
 """Imports point one way: lab -> fileserver -> raftnode -> statemachine, and within these from folder to folder."""
 
 import ast
+import re
 import sys
 from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -258,6 +260,15 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
             graph[name] = {each for _, each in imports(path, with_names=True)}
     sorter = TopologicalSorter({name: imported & graph.keys() - {name} for name, imported in graph.items()})
     sorter.prepare()  # raises CycleError, which names the modules
+
+
+def test_no_modules_of_the_page_import_each_other_in_a_circle() -> None:
+    graph = {
+        path: {(path.parent / each).resolve() for each in re.findall(r'from "(\.[\w./]+)";', path.read_text())}
+        for path in (ROOT / "fileserver/gateway/page").rglob("*.js")
+    }
+    assert {*chain.from_iterable(graph.values())} <= graph.keys()
+    TopologicalSorter(graph).prepare()
 
 
 @pytest.mark.full

@@ -3,7 +3,7 @@
 import { finalityWarning } from "../files/questions.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
-import { plural, remaining } from "../parts/format.js";
+import { remaining } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
 import { withoutVersioning } from "../past/undo.js";
@@ -36,16 +36,6 @@ export function notifyBack(page, path, text, { hasExpiry, isBackPermanent }, und
   if (!isBackPermanent) return notify(text, { action: undo });
   const setExpiry = { text: "Set an expiry", run: () => changeExpiry(page, path) };
   notify(`${text}. It has no expiry.`, { action: [setExpiry, undo] });
-}
-
-/** Add to a notice how many files may have lost or gained an expiry, and how many didn't come back. */
-export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0, blocked = 0 }) {
-  const notes = [];
-  if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry, but may have had one.`);
-  if (expiring > 0) notes.push(`${plural(expiring, "file")} will expire.`);
-  if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
-  if (blocked > 0) notes.push(`A lock is in the way of ${plural(blocked, "file")}. Delete it, and try again.`);
-  return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
 }
 
 async function changeExpiry(page, path) {

@@ -1,11 +1,11 @@
 /** Every Undo button ends here, in `POST /undo`. That never overwrites a later change. */
 
-import { withExpiryNotes } from "../file/expiry.js";
 import { folderOf, parentOf, shownPath } from "../files/paths.js";
 import { finalityWarning, someOf } from "../files/questions.js";
 import { ask, attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
+import { withExpiryNotes } from "./expiry_notes.js";
 import { confirmLoss } from "./losses.js";
 import { changedBy, confirmPlan, isIncomplete, planAll } from "./preview.js";
 import { Forgotten, InTheWay, WouldLose, ruleFor } from "./requests.js";

@@ -1,7 +1,7 @@
 /** The history of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
 
 import { folderAddress, pastAddress, versionAddress } from "../addresses.js";
-import { notifyBack, withExpiryNotes } from "../file/expiry.js";
+import { notifyBack } from "../file/expiry.js";
 import { protectionBadges } from "../file/fate.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
@@ -16,6 +16,7 @@ import { LongList } from "../parts/long_list.js";
 import { undoDeletionsOf } from "./deletions.js";
 import { Unknown } from "./requests.js";
 import { changeRule, describeRules, loadRules } from "./rule.js";
+import { withExpiryNotes } from "./expiry_notes.js";
 import { askingBeforeLoss } from "./losses.js";
 import { notifyUndone, undoAction } from "./undo.js";
 
