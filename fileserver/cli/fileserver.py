@@ -374,7 +374,7 @@ def server_directory(config_file: Path, directory: Path | None, server_id: int) 
 
 
 def run_alone(host: str, port: int) -> None:
-    """Run a standalone server until a signal stops it."""
+    """Run an in-memory server until a signal stops it."""
     with server_log.configure(None, to_stderr=True, context={}):
         try:
             binding.check_free([("client port", Address(host, port))])

@@ -9,7 +9,7 @@ import attrs
 from fileserver.cli.common import explain, fail, warn
 from fileserver.config import ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import ALL_INTERFACES, resolve
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from raftnode.network.tls.files import CertificateError
 
 
@@ -64,4 +64,4 @@ def _try_certificates(config: ClusterConfig, server_id: int) -> None:
         ports = config.server(server_id).addresses
         others = {port: False for port in ports if config.tls_files(port, server_id) == own}
         config = attrs.evolve(config, tls={**config.tls, **others})
-    Encryption(config, server_id)
+    TlsContexts(config, server_id)

@@ -6,13 +6,13 @@ import threading
 import time
 
 from fileserver.config import ClusterConfig
-from fileserver.host.ports.tls import CHECK_SECONDS, Encryption, InUse
+from fileserver.host.ports.tls import CHECK_SECONDS, InUse, TlsContexts
 from raftnode.containment import contained
 
 
-def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) -> Encryption:
+def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) -> TlsContexts:
     """Begin with the certificates that the server uses, and renew them in a thread for as long as the process runs."""
-    encryption = Encryption(config, server_id, in_use)
+    encryption = TlsContexts(config, server_id, in_use)
 
     def follow() -> None:
         while True:

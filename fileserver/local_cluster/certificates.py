@@ -62,7 +62,7 @@ def make_certificates(
             )
             raise CertificatesError(f"{name!r} can't be the name of a client: {why}")
     from fileserver.server.certificates.authority import LASTING, Authority, hosts_of  # noqa: PLC0415
-    from raftnode.network.tls.trial import Validity  # noqa: PLC0415
+    from raftnode.network.tls.certificate_check import Validity  # noqa: PLC0415
 
     def from_now(valid_days: int) -> Validity:
         now = time.time()

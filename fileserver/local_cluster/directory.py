@@ -20,7 +20,7 @@ from fileserver.config import ClusterConfig, load_config, with_s3
 from fileserver.host.durable_file import make_server_directory, write_durably
 from fileserver.host.logs.server_log import LOG_NAME
 from fileserver.host.ports import binding
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
@@ -89,7 +89,7 @@ def prepare(
         has_moved = stored is not None and [*map(as_member, stored.servers)] != [*map(as_member, config.servers)]
         refresh_certificates(config, has_moved=has_moved)
         for server in config.servers:
-            Encryption(config, server.server_id)
+            TlsContexts(config, server.server_id)
         places = [server_directory(directory, server.server_id) for server in config.servers]
         is_new = not is_stored and not any(probes.exists(place) for place in places)
         if config != stored:

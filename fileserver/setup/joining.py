@@ -34,8 +34,8 @@ from fileserver.server.directory.members_file import Members
 from fileserver.setup.directory import AUTHORITY_KEY_NAME, TLS, SetupError, data_directory, preparing, write_settings
 from fileserver.setup.moved_ports import with_moved_ports
 from fileserver.setup.peer_port import answering, new_nonce
+from raftnode.network.tls.certificate_check import IGNORE_DATES
 from raftnode.network.tls.certificates import explain
-from raftnode.network.tls.trial import IGNORE_DATES
 
 CONNECT_SECONDS: Final = 5.0
 TIMEOUT_SECONDS: Final = 40.0

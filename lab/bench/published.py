@@ -28,7 +28,7 @@ SERVERS: Final = 5
 _FEW_SERVERS: Final = 3
 _ROUNDS: Final = 3
 _ROUND_SECONDS: Final = 3
-_QUIET_SECONDS: Final = 2.5 * quiet_snapshots.LOOK_US / 1e6
+_QUIET_SECONDS: Final = 2.5 * quiet_snapshots.POLL_US / 1e6
 """By then, an idle server has taken a snapshot, which leaves little log to replay."""
 _LARGE_FILE_MIB: Final = 768
 _CACHE_BYTES: Final = 256 * MIB

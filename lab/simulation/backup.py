@@ -1,7 +1,7 @@
 """The end of every run: a backup of the cluster is restored, and the result has to be what the model has.
 
 The code of ``bin/fs backup`` and ``restore`` runs unchanged, over the line protocol. It blocks, so its driver runs the
-servers while it waits. The new cluster is a standalone server whose clock stands still, which keeps this cheap.
+servers while it waits. The new cluster is an in-memory server whose clock stands still, which keeps this cheap.
 
 Half of the runs use a backup file. The others use a directory, whose previous backup has been edited in part.
 """

@@ -174,7 +174,7 @@ class Simulation:
             patch.object(compactor, "WINDOW_BYTES", WINDOW_BYTES),
             patch.object(version_table, "DELTAS_MAX", 3),
             patch.object(changes, "LOOSE_PARTS_BYTES_MAX", 0 if self.environment.load.medium else 1 << 30),
-            patch.object(sealing, "LOOKS_UNCHANGED", 10),
+            patch.object(sealing, "POLLS_UNCHANGED", 10),
             patch.multiple(purges, STEP_COST=100, DEFERRED_US=3_000_000),
             patch.object(name_index, "CHUNK_CHANGES", 32),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),

@@ -15,7 +15,7 @@ from statemachine.raft import Raft
 
 FAR_BEHIND = 1000
 """How many missing entries take a noticeable time."""
-LOOK_US = 1_000_000
+POLL_US = 1_000_000
 ESTIMATE_AFTER_US = 2_000_000
 """How long to observe the progress before estimating the rest."""
 
@@ -40,7 +40,7 @@ class CatchingUp:
     async def watch(self, runtime: Runtime) -> None:
         """Check regularly until this server has caught up."""
         while not self._is_done:
-            await runtime.sleep(LOOK_US)
+            await runtime.sleep(POLL_US)
             if self.look() and self._begun is None:
                 self._begun = runtime.now_us(), self._replica.applied_index
 

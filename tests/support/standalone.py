@@ -1,4 +1,4 @@
-"""A standalone server in a process of its own."""
+"""An in-memory server in a process of its own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A standalone server with the ports of a real one: HTTP and S3 in the real gateway, and memcached.
+"""An in-memory server with the ports of a real one: HTTP and S3 in the real gateway, and memcached.
 
 The server keeps its files in memory and has no Raft, so stage 1 can use it. Its process runs this module.
 """
@@ -19,7 +19,7 @@ import trio
 
 from fileserver.config import Address, ClusterConfig, load_config
 from fileserver.host.ports.binding import listen
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from fileserver.model.access.users import OPERATOR
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.client_loop import ClientLoop
@@ -104,7 +104,7 @@ async def _serve(file: Path) -> None:
     limits, memcached = Limits(max_file_bytes=config.max_file_bytes), {MemcachedConversation: listeners["memcached"]}
     clients = ClientLoop(service, listeners["client"], loop, limits, lambda: None, memcached)
     web = {port: listeners[port] for port in ("http", "s3")}
-    gateway = GatewayProcess(config, 1, web, file.parent, backend.status, str, clients, Encryption(config, 1))
+    gateway = GatewayProcess(config, 1, web, file.parent, backend.status, str, clients, TlsContexts(config, 1))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(backend.pruner(service.scheduler, runtime.sleep).run)
         nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: True).run)

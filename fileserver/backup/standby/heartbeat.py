@@ -21,7 +21,7 @@ async def send_heartbeat(pair: Pair, standby: Standby, address: Address) -> None
     is_same_source = status.cluster_id == pair.source.status.cluster_id and not session.servers.replacements
     if not (is_same_source and pair.has_followed and status.date):
         return
-    target_id = pair.target.cluster_id or str(address)  # A standalone server has no id.
+    target_id = pair.target.cluster_id or str(address)  # An in-memory server has no id.
     # The source's clocks were read before the lag, so a slow reply can only overstate it.
     report = standby.report()
     version = clock_us = date_us = 0

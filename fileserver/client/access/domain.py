@@ -15,8 +15,8 @@ from fileserver.client.access.chains import issuers_in, parse_chain
 from fileserver.model.access.domain import Domain, is_domain_name
 from fileserver.model.commands import DOMAIN_BYTES_MAX
 from fileserver.model.schema import to_json
+from raftnode.network.tls.certificate_check import try_certificate
 from raftnode.network.tls.files import TlsFiles
-from raftnode.network.tls.trial import try_certificate
 
 
 def read_domain(name: str, cert_file: Path, key_file: Path, now: datetime) -> Domain:

@@ -1,6 +1,7 @@
 """The TLS settings of a server's ports, which follow their certificate files.
 
-Files are only used after a trial (:mod:`raftnode.network.tls.trial`). What they must pass depends on the ports:
+Files are only used after a check (:mod:`raftnode.network.tls.certificate_check`). What they must pass depends on the
+ports:
 
 - The peer port needs every check. Only wrong dates don't keep a server from starting, since it can wait for new files.
 - Clients may know a server by another name, or trust another authority than ``ca``. So on their ports, new files must
@@ -31,9 +32,9 @@ from fileserver.model.health.problems import seconds_until_expiring
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.sockets.tls_network import PeerTls
+from raftnode.network.tls.certificate_check import CertificateCheck, Check, Validity, try_certificate
 from raftnode.network.tls.certificates import AlertingObject, ReplaceableContext, client_context, server_context
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
-from raftnode.network.tls.trial import Check, Trial, Validity, try_certificate
 
 CHECK_SECONDS: Final = 2.0
 """How often to look whether certificate files have changed."""
@@ -45,7 +46,7 @@ _VERIFY_MODES: Final = {"none": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL, "r
 _log: Final = logging.getLogger(__name__)
 
 
-class Encryption:
+class TlsContexts:
     """The TLS contexts of all ports of a server."""
 
     def __init__(self, config: ClusterConfig, server_id: int, in_use: InUse | None = None) -> None:
@@ -73,7 +74,7 @@ class Encryption:
     @property
     def in_use(self) -> InUse:
         """The certificates and keys that new connections use."""
-        contents = {port: each.trial.contents for port, each in self._of_port.items()}
+        contents = {port: each.checked.contents for port, each in self._of_port.items()}
         return {port: (each.cert, each.key, each.ca) for port, each in contents.items()}
 
     @property
@@ -96,10 +97,10 @@ class Encryption:
 
     def _validities(self, port: str) -> list[Validity]:
         """Return the dates of all certificates that a port depends on."""
-        trial = self._of_port[port].trial
+        checked = self._of_port[port].checked
         # Clients can come from any authority. Other servers report their own.
         verifies_clients = port != "peer" and self._verify_mode(port) != ssl.CERT_NONE
-        return trial.chain + trial.authorities if verifies_clients else trial.chain
+        return checked.chain + checked.authorities if verifies_clients else checked.chain
 
     def dialling(self, port: str) -> ssl.SSLContext | None:
         """Make a context for connecting to this port of other servers; None if it has no TLS."""
@@ -114,7 +115,7 @@ class Encryption:
         for domain in domains:
             try:
                 for port in ports:
-                    own = self._of_port[port].trial.contents
+                    own = self._of_port[port].checked.contents
                     _public_context(domain, own.files.ca, own.ca, self._verify_mode(port))
             except (CertificateError, OSError) as error:
                 self._refuse_domain(f"{domain.name}: {error}")
@@ -142,7 +143,7 @@ class Encryption:
             await run_in_thread(self.renew)
 
     def renew(self) -> None:
-        """Use certificates that have changed, if they pass their trial."""
+        """Use certificates that have changed, if they pass their checks."""
         for each in self._all:
             ports = ",".join(each.hosts)
             try:
@@ -160,7 +161,7 @@ class Encryption:
             loaded = _Certificates(contents, hosts)
         except CertificateError as error:
             raise ConfigError(self._config.tls_key(port, error.key), error.why) from error
-        failure = loaded.trial.failures.get(Check.DATES)
+        failure = loaded.checked.failures.get(Check.DATES)
         if failure and not self._is_gateway:
             details = {"port": ",".join(hosts), "why": failure.why}
             _log.warning("the certificate has expired, or isn't valid yet", extra=details)
@@ -221,7 +222,7 @@ class _Certificates:
     def __init__(self, contents: TlsContents, hosts: dict[str, str]) -> None:
         """Try the files for some ports, given with their hosts. Raises CertificateError."""
         self.hosts: Final = hosts
-        self._trials = self._try(contents)
+        self._checks = self._try(contents)
         self._contexts: Final[list[tuple[ReplaceableContext, Callable[[TlsContents], ssl.SSLContext]]]] = []
         self._switching: Final = threading.Lock()  # A thread renews the files, and the loop changes the domain.
         self._stamp: tuple[object, ...] = ()
@@ -229,18 +230,18 @@ class _Certificates:
         self.refusal: str | None = None
         """Why the files on disk aren't in use. Everybody can read the status, so this names no directories."""
         if "peer" in hosts:
-            for check, failure in self._trials[hosts["peer"]].failures.items():
+            for check, failure in self._checks[hosts["peer"]].failures.items():
                 if check is not Check.DATES:
                     raise failure
 
     @property
-    def trial(self) -> Trial:
-        """The trial of the files in use."""
-        return next(iter(self._trials.values()))
+    def checked(self) -> CertificateCheck:
+        """The check of the files in use."""
+        return next(iter(self._checks.values()))
 
     def context(self, make: Callable[[TlsContents], ssl.SSLContext]) -> ssl.SSLContext:
         """Make a context that follows the files."""
-        context = ReplaceableContext(make(self.trial.contents))
+        context = ReplaceableContext(make(self.checked.contents))
         self._contexts.append((context, make))
         return context
 
@@ -252,14 +253,14 @@ class _Certificates:
         Raises:
             CertificateError: the files can't be used; once for each change and reason.
         """
-        files = self.trial.contents.files
+        files = self.checked.contents.files
         before = self._stamp
         self._stamp = files.stamp()
         if self._stamp != before:  # A certificate and its key can't be replaced at the same instant.
             return False
         try:
             contents = files.read()
-            has_changed = contents != self.trial.contents
+            has_changed = contents != self.checked.contents
             if has_changed:
                 try:
                     self._switch_to(contents)
@@ -276,29 +277,29 @@ class _Certificates:
         return has_changed
 
     def _switch_to(self, contents: TlsContents) -> None:
-        trials = self._try(contents)
-        for host, trial in trials.items():
-            tolerated = {*self._trials[host].failures}
-            if "peer" not in self.hosts and contents.cert == self.trial.contents.cert:
+        checks = self._try(contents)
+        for host, checked in checks.items():
+            tolerated = {*self._checks[host].failures}
+            if "peer" not in self.hosts and contents.cert == self.checked.contents.cert:
                 tolerated.add(Check.AUTHORITY)  # It must be possible to withdraw the authority of clients.
-            for check, failure in trial.failures.items():
+            for check, failure in checked.failures.items():
                 if check not in tolerated:
                     raise failure
         with self._switching:
             self._build_contexts(contents)
-            self._trials = trials
+            self._checks = checks
 
     def rebuild_contexts(self) -> None:
         """Replace the contexts, although the files are the same. Raises CertificateError and OSError."""
         with self._switching:
-            self._build_contexts(self.trial.contents)
+            self._build_contexts(self.checked.contents)
 
     def _build_contexts(self, contents: TlsContents) -> None:
         made = [make(contents) for _, make in self._contexts]
         for (context, _), new in zip(self._contexts, made, strict=True):
             context.current = new
 
-    def _try(self, contents: TlsContents) -> dict[str, Trial]:
+    def _try(self, contents: TlsContents) -> dict[str, CertificateCheck]:
         """Try the files for each of the hosts."""
         hosts = dict.fromkeys(self.hosts.values())
         return {host: try_certificate(contents, None if host in ALL_INTERFACES else host) for host in hosts}

@@ -23,9 +23,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.config.addresses import ip_of, is_loopback
+from raftnode.network.tls.certificate_check import Validity
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
 from raftnode.network.tls.names import certified_name
-from raftnode.network.tls.trial import Validity
 
 _PEM: Final = serialization.Encoding.PEM
 _NAME_BYTES_MAX: Final = 64

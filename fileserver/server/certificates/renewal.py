@@ -16,8 +16,8 @@ from fileserver.host.durable_file import write_durably
 from fileserver.server.certificates.authority import Authority, hosts_of, own_files
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
+from raftnode.network.tls.certificate_check import Validity
 from raftnode.network.tls.files import CertificateError, TlsFiles
-from raftnode.network.tls.trial import Validity
 
 RENEWAL_SHARE: Final = 1 / 3
 """A certificate is renewed when this share of its lifetime is left."""

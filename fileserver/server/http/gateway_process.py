@@ -49,7 +49,7 @@ from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
 from fileserver.host.http.responses import Response
 from fileserver.host.logs.server_log import LOG_NAME, stderr_in_use
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from fileserver.host.process.programs import how_it_ended, module_command
 from fileserver.host.process.shared_number import SharedNumber
 from fileserver.model.access.domain import Domain, encode_domains
@@ -90,7 +90,7 @@ class GatewayProcess:
         status: probes.Status,
         metrics: probes.Metrics,
         clients: ClientLoop,
-        encryption: Encryption,
+        encryption: TlsContexts,
     ) -> None:
         """Start nothing yet. ``listeners`` are the sockets of the ports ``http`` and ``s3``, which `run` closes.
 

@@ -26,7 +26,7 @@ from fileserver import __version__
 from fileserver.config import ClusterConfig
 from fileserver.host.http.probes import why_unhealthy
 from fileserver.host.monitoring.exposition import add_histogram, labelled, text_of
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
 from fileserver.model.health.problems import SEVERITIES, problems_of
 from fileserver.model.health.status import ServerStatus
@@ -109,7 +109,7 @@ class Metrics(Collector):
     _storage: Storage
     _transport: Transport
     _clients: ClientLoop
-    _encryption: Encryption
+    _encryption: TlsContexts
     _first_term: int = attrs.Factory(lambda self: self._node.raft.current_term, takes_self=True)
     """The term at the start, from which elections are counted."""
     _process: ProcessCollector = attrs.field(factory=lambda: ProcessCollector(registry=None), init=False)

@@ -147,7 +147,7 @@ class ClusterDate:
         return self._has_doubts or heard is None or self._now_us() >= heard.refresh_us(self._offset_us)
 
     def update(self, server_id: int = 1, voters: Collection[int] = (1,), leader_id: int | None = None) -> DateReport:
-        """Compare the clocks, and return the report for the others. The defaults are for a standalone server."""
+        """Compare the clocks, and return the report for the others. The defaults are for an in-memory server."""
         now_us = self._now_us()
         wall_us = self._wall_us() - now_us
         logged_us = self._store.dates.passed_us(self._clock_us()) - now_us

@@ -25,8 +25,8 @@ from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wast
 from fileserver.store.content.layout import Layout
 from raftnode.runtime import Signal, outcome_of
 
-LOOK_US: Final = 250_000
-BUSY_LOOK_US: Final = 10_000
+POLL_US: Final = 250_000
+BUSY_POLL_US: Final = 10_000
 """While files are being patched."""
 _FILES_AT_ONCE: Final = 500
 _AUTHOR: Final = Author(b"compaction", BY_SERVER)
@@ -77,16 +77,16 @@ class Compactor:
     async def run(self) -> None:
         """Look at the files that have changed again and again, until cancelled."""
         while True:
-            pause_us = LOOK_US
+            pause_us = POLL_US
             store = self._service.store
             # The large files of release 0.2.0 look fragmented until they are sealed.
             is_sealed = store.sealer.next_number and not store.is_migrating
             may_compact = is_sealed and self._is_leader()
             if may_compact and (names := [*islice(store.table.reshaped, _FILES_AT_ONCE)]):
-                pause_us = BUSY_LOOK_US
+                pause_us = BUSY_POLL_US
                 for name in self._service.scheduler.slice_of(names):
                     if not self._is_leader() or not await self._look_at(name):
-                        pause_us = LOOK_US
+                        pause_us = POLL_US
                         break
             await self._sleep(pause_us)
 

@@ -19,7 +19,7 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
 from raftnode.storage.storage import Storage
 
-LOOK_US: Final = 500_000
+IDLE_POLL_US: Final = 500_000
 POLL_US: Final = 50_000
 PAUSE_US_MIN: Final = 5_000_000
 PAUSE_FACTOR: Final = 4
@@ -39,7 +39,7 @@ class Eraser:
     async def run(self) -> None:
         """Erase what has been purged, again and again, until cancelled."""
         while True:
-            await self._runtime.sleep(LOOK_US)
+            await self._runtime.sleep(IDLE_POLL_US)
             # On a full disk, the log needs what room is left, and the reclaimer makes more.
             is_due = self._store.purges.due_count(self._node.clock.now_us()) > self._erased
             if is_due and not self._storage.shortage():
@@ -61,7 +61,7 @@ class Eraser:
             await self._runtime.sleep(PAUSE_US_MIN)
         while self._erased < count:
             spent_us = 0 if self._storage.shortage() else sum([await self._snapshot() for _ in range(SNAPSHOTS)])
-            await self._runtime.sleep(LOOK_US)  # The log is shortened just after a snapshot.
+            await self._runtime.sleep(IDLE_POLL_US)  # The log is shortened just after a snapshot.
             if await self._runtime.run_blocking(self._storage.has_erased, index):
                 await self._note(count)
                 self._say("purged content erased", purges=count)

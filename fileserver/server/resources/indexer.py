@@ -8,16 +8,16 @@ from typing import Final
 from fileserver.store.store import Store
 from fileserver.store.tables.history import search
 
-LOOK_US: Final = 1_000_000
+POLL_US: Final = 1_000_000
 PAUSE_US: Final = 2_000
 BUSY_CHANGES: Final = 10_000
-"""With this many changes between two looks, writers need the time, and the history soon drops what was sorted."""
+"""With this many changes between two polls, writers need the time, and the history soon drops what was sorted."""
 
 
 async def index_history(store: Store, sleep: Callable[[int], Awaitable[None]]) -> None:
     """Sort complete chunks while the server isn't busy, until cancelled."""
     while True:
         version = store.version
-        await sleep(LOOK_US)
+        await sleep(POLL_US)
         while store.version - version < BUSY_CHANGES and search.extend_index(store.history):
             await sleep(PAUSE_US)

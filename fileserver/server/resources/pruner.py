@@ -25,7 +25,7 @@ from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 
-LOOK_US: Final = 500_000
+POLL_US: Final = 500_000
 PAUSE_US: Final = 100_000
 _AUTHOR: Final = Author(b"lifecycle", BY_SERVER)
 
@@ -49,7 +49,7 @@ class Pruner:
         """Search whenever something can be due, until cancelled."""
         due = None
         while True:
-            await self._sleep(LOOK_US)
+            await self._sleep(POLL_US)
             rules = self._store.kept.rules
             due = due or Due(self._store, 0, 0)
             has_rules = (rules.by_prefix or rules.lifecycles) and self._store.unfinished_import is None

@@ -11,9 +11,9 @@ from typing import Final
 
 from fileserver.store.store import Store
 
-LOOK_US: Final = 10_000_000
+POLL_US: Final = 10_000_000
 BUSY_CHANGES: Final = 5_000
-"""With this many changes between two looks, writers need the time."""
+"""With this many changes between two polls, writers need the time."""
 CHANGES_MIN: Final = 100_000
 _FILES_PER_CHANGE: Final = 16
 """A larger store waits for more changes, so that the cost per change doesn't grow."""
@@ -29,7 +29,7 @@ async def snapshot_when_quiet(
     requested_version = 0
     while True:
         version = store.version
-        await sleep(LOOK_US)
+        await sleep(POLL_US)
         packed_files = store.table.files.packed.files
         is_quiet = store.version - version < BUSY_CHANGES
         changes = min(count_uncovered(), store.version - requested_version)  # That snapshot may be in progress.

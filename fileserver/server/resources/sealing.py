@@ -39,11 +39,11 @@ from fileserver.store.tables.kept.row import Row
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 
-LOOK_US: Final = 100_000
-IDLE_LOOK_US: Final = 500_000
+POLL_US: Final = 100_000
+IDLE_POLL_US: Final = 500_000
 """On followers, and while nothing changes."""
-LOOKS_UNCHANGED: Final = 100
-"""A file that stays unchanged for this many looks is worth sealing."""
+POLLS_UNCHANGED: Final = 100
+"""A file that stays unchanged for this many polls is worth sealing."""
 _VERSIONS_AT_ONCE: Final = 128
 _BYTES_AT_ONCE: Final = 4 << 20
 _HURRY_FACTOR: Final = 3
@@ -133,14 +133,14 @@ class SealingJob:
             else:
                 is_busy = self._is_active and store.version != seen_version
                 seen_version = store.version
-                await self._sleep(LOOK_US if is_busy else IDLE_LOOK_US)
+                await self._sleep(POLL_US if is_busy else IDLE_POLL_US)
                 follows_growth = follows_growth and store.table.small_bytes > seen_bytes
 
     async def _seal_unchanged(self) -> None:
         store = self._store
         while True:
             last_version = store.version
-            await self._sleep(LOOKS_UNCHANGED * LOOK_US)
+            await self._sleep(POLLS_UNCHANGED * POLL_US)
             for _ in range(0, len(store.table.sealable.sizes), _VERSIONS_AT_ONCE):
                 if not self._is_due:
                     break
@@ -193,7 +193,7 @@ class SealingJob:
     async def _unseal_cut(self) -> None:
         store = self._store
         while True:
-            await self._sleep(IDLE_LOOK_US)
+            await self._sleep(IDLE_POLL_US)
             for _ in range(max(len(store.table.sealable.cut), len(store.kept.sealable.cut))):
                 if not self._is_active:
                     break

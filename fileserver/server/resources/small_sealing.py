@@ -17,7 +17,7 @@ import attrs
 from fileserver.model.files import NO_FILE, Name
 from fileserver.model.names import end_of_prefix
 from fileserver.server.resources.headroom import Headroom
-from fileserver.server.resources.sealing import IDLE_LOOK_US, LOOK_US, LOOKS_UNCHANGED, SealingJob, Version
+from fileserver.server.resources.sealing import IDLE_POLL_US, POLL_US, POLLS_UNCHANGED, SealingJob, Version
 from fileserver.store.commands.sealing import holder_of
 from fileserver.store.content.medium import is_sealable_small
 from fileserver.store.store import Store
@@ -46,18 +46,18 @@ class SmallSealing:
     _sleep: Callable[[int], Awaitable[None]]
     _memory_bytes: int
     """What content may take."""
-    _pause_looks: int = LOOKS_UNCHANGED
+    _idle_polls: int = POLLS_UNCHANGED
 
     @property
     def _is_wanted(self) -> bool:
-        return self._headroom.is_crowded and self._job.may_propose()
+        return self._headroom.is_memory_low and self._job.may_propose()
 
     async def run(self) -> None:
         """Sweep whenever that is wanted, until cancelled."""
         store = self._store
         clean_state = None
         while True:
-            await self._headroom.until_crowded()
+            await self._headroom.until_memory_low()
             last_version = store.version
             state = last_version, store.loose_bytes
             await self._pause(1 if clean_state is None else self._pauses_after_clean_sweep())
@@ -73,15 +73,15 @@ class SmallSealing:
         """Wait for several pauses, but only for one once a server is about to refuse changes."""
         for _ in range(count):
             await self._pause_once()
-            if self._headroom.is_pressed:
+            if self._headroom.is_memory_critical:
                 return
 
     async def _pause_once(self) -> None:
         store = self._store
         growth_bytes_max = min(_GROWTH_BYTES_MAX, self._memory_bytes // 16)
         least_bytes = store.loose_bytes
-        for _ in range(self._pause_looks):
-            await self._sleep(LOOK_US)
+        for _ in range(self._idle_polls):
+            await self._sleep(POLL_US)
             least_bytes = min(least_bytes, store.loose_bytes)  # Medium files are leaving meanwhile.
             if store.loose_bytes > least_bytes + growth_bytes_max:
                 return
@@ -116,7 +116,7 @@ class SmallSealing:
                 waits += 1
                 await self._sleep(_DISK_WAIT_US)
             else:  # A disk may have no space for a long time.
-                await self._sleep(IDLE_LOOK_US)
+                await self._sleep(IDLE_POLL_US)
                 due = [*dropwhile(lambda version: holder_of(self._store, *version) is None, due)]
 
 

@@ -625,7 +625,7 @@ class SimulatedServer:
             memory_bytes = self.environment.options.blobs.memory_bytes
             sealing = sealing_job_for(self.store, self.node, self.blobs, self.runtime, memory_bytes)
             headroom = self.backend.headroom
-            small = SmallSealing(self.store, sealing, headroom, self.runtime.sleep, memory_bytes, pause_looks=2)
+            small = SmallSealing(self.store, sealing, headroom, self.runtime.sleep, memory_bytes, idle_polls=2)
             tasks += [*sealing.tasks(), headroom.run, small.run]
         exchange_dates = partial(self.backend.date_exchange.run, self._log)
         tasks += [self.backend.watch, exchange_dates, self._run_turns, self._run_ticks, self._leave_when_removed]

@@ -41,7 +41,7 @@ class Validity(NamedTuple):
 
 
 @attrs.frozen(slots=True)
-class Trial:
+class CertificateCheck:
     """What handshakes have shown about a server's certificate files."""
 
     contents: TlsContents
@@ -53,7 +53,7 @@ class Trial:
     """The dates of the authorities in ``ca``, whether or not they have signed this certificate."""
 
 
-def try_certificate(contents: TlsContents, host: str | None) -> Trial:
+def try_certificate(contents: TlsContents, host: str | None) -> CertificateCheck:
     """Use the files as a server at ``host`` and as its client. Raises CertificateError if no client would accept them.
 
     Each handshake verifies one more thing than the first, so a failure has one cause.
@@ -104,7 +104,9 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
 
     known = _authorities(contents.ca)
     chain = _signers({**_authorities(contents.cert), **known}, certificate, server)
-    return Trial(contents, failures, [_validity(certificate), *_validities(chain)], _validities([*known.values()]))
+    return CertificateCheck(
+        contents, failures, [_validity(certificate), *_validities(chain)], _validities([*known.values()])
+    )
 
 
 def _verifier(pem: str) -> ssl.SSLContext:

@@ -1,4 +1,4 @@
-"""A standalone server for the programs to connect to."""
+"""An in-memory server for the programs to connect to."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.standalone import standalone_server
 
 @pytest.fixture
 def alone() -> Iterator[Address]:
-    """A standalone server for one test, so that no test sees what another has left."""
+    """An in-memory server for one test, so that no test sees what another has left."""
     with standalone_server() as address:
         yield address
 

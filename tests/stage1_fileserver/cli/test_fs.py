@@ -1,4 +1,4 @@
-"""``bin/fs`` with a standalone server."""
+"""``bin/fs`` with an in-memory server."""
 
 import json
 import os

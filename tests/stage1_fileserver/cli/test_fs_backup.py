@@ -1,4 +1,4 @@
-"""``bin/fs backup`` and ``bin/fs copy`` with standalone servers."""
+"""``bin/fs backup`` and ``bin/fs copy`` with in-memory servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``bin/fs backup --into`` and ``restore`` of its directories, with standalone servers."""
+"""``bin/fs backup --into`` and ``restore`` of its directories, with in-memory servers."""
 
 from __future__ import annotations
 

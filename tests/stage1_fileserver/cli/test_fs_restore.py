@@ -1,4 +1,4 @@
-"""``bin/fs restore`` with standalone servers."""
+"""``bin/fs restore`` with in-memory servers."""
 
 from __future__ import annotations
 

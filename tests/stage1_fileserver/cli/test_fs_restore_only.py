@@ -1,4 +1,4 @@
-"""``bin/fs restore --only`` with standalone servers, from both kinds of backup."""
+"""``bin/fs restore --only`` with in-memory servers, from both kinds of backup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A standalone server and two mounts, which the tests of this folder share. Each mount stands for a machine."""
+"""An in-memory server and two mounts, which the tests of this folder share. Each mount stands for a machine."""
 
 from __future__ import annotations
 

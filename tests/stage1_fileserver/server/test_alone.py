@@ -1,4 +1,4 @@
-"""The standalone server: every request of the protocol over TCP, and the backend."""
+"""The in-memory server: every request of the protocol over TCP, and the backend."""
 
 from __future__ import annotations
 

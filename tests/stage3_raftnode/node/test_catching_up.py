@@ -7,7 +7,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftnode.node.catching_up import ESTIMATE_AFTER_US, FAR_BEHIND, LOOK_US, CatchingUp
+from raftnode.node.catching_up import ESTIMATE_AFTER_US, FAR_BEHIND, POLL_US, CatchingUp
 from raftnode.node.trio_runtime import TrioRuntime, monotonic_us
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Server, numbered, open_cluster
@@ -79,7 +79,7 @@ async def test_progress_is_observed_without_being_asked_for(autojump_clock: Mock
     with trio.fail_after(100):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(catching_up.watch, TrioRuntime())
-            await trio.sleep((LOOK_US + ESTIMATE_AFTER_US) / 1e6)
+            await trio.sleep((POLL_US + ESTIMATE_AFTER_US) / 1e6)
             assert catching_up.left_us(monotonic_us()) == ESTIMATE_AFTER_US
             replica.applied_index = raft.known_commit_index  # Now `watch` ends by itself.
 

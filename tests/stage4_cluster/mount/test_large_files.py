@@ -1,4 +1,4 @@
-"""Content that a cluster keeps in blobs on its disks, unlike the standalone server of stage 1."""
+"""Content that a cluster keeps in blobs on its disks, unlike the in-memory server of stage 1."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ def test_a_run_is_good_and_has_figures(outcome: Outcome) -> None:
     assert outcome.cpu_seconds > 0
 
 
-def test_the_same_trial_comes_to_the_same_and_another_does_not(outcome: Outcome) -> None:
+def test_a_seed_determines_its_run(outcome: Outcome) -> None:
     assert same(run(MIXED)) == same(outcome)
     assert run(attrs.evolve(MIXED, seed=13)).digest != outcome.digest
     assert run(attrs.evolve(MIXED, values={**MIXED.values, "loss": 0.11})).digest != outcome.digest

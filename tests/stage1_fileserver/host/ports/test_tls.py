@@ -18,7 +18,7 @@ import attrs
 import pytest
 
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
 from fileserver.model.health.problems import problems_of
 from fileserver.model.health.status import ServerStatus
@@ -49,7 +49,7 @@ def certificate_of(context: ssl.SSLContext, ca: Path) -> dict[str, Any]:
     return client.getpeercert() or {}
 
 
-def renew(encryption: Encryption) -> None:
+def renew(encryption: TlsContexts) -> None:
     """Look at the files twice, because a change counts when it is complete."""
     encryption.renew()
     encryption.renew()
@@ -60,7 +60,7 @@ def test_changed_certificates_are_used_for_new_connections(
 ) -> None:
     caplog.set_level(logging.INFO)
     directory = config.directory / "certificates"
-    encryption = Encryption(config, 1)
+    encryption = TlsContexts(config, 1)
     client = encryption.ports["client"].context
     before = certificate_of(client, directory / "ca.pem")
     assert set(encryption.expires_at) == {"client", "http", "memcached", "peer"}
@@ -92,7 +92,7 @@ def test_a_replaced_context_lives_as_long_as_the_connections_that_began_with_it(
 
 def test_files_that_cannot_be_used_change_nothing(config: ClusterConfig, caplog: pytest.LogCaptureFixture) -> None:
     directory = config.directory / "certificates"
-    encryption = Encryption(config, 1)
+    encryption = TlsContexts(config, 1)
     client = encryption.ports["client"].context
     before = certificate_of(client, directory / "ca.pem")
     shutil.copy(directory / "server-2.key", directory / "server-1.key")
@@ -111,7 +111,7 @@ def test_new_files_wait_while_the_process_can_open_no_more(
     def refuse(_name: str) -> int:
         raise OSError(errno.EMFILE, "Too many open files")
 
-    encryption = Encryption(config, 1)
+    encryption = TlsContexts(config, 1)
     before = encryption.in_use
     make_certificates(config.directory / "certificates", config, days=10)
     with monkeypatch.context() as patch:
@@ -125,7 +125,7 @@ def test_new_files_wait_while_the_process_can_open_no_more(
 
 def test_the_status_has_a_refusal_until_the_files_are_right_again(config: ClusterConfig) -> None:
     key = config.directory / "certificates" / "server-1.key"
-    encryption, right = Encryption(config, 1), key.read_bytes()
+    encryption, right = TlsContexts(config, 1), key.read_bytes()
 
     def problems() -> list[str]:
         renew(encryption)
@@ -145,7 +145,7 @@ def test_the_status_has_a_refusal_until_the_files_are_right_again(config: Cluste
 
 def test_an_authority_can_be_removed(config: ClusterConfig) -> None:
     directory = config.directory / "certificates"
-    encryption = Encryption(attrs.evolve(config, tls={**LOCAL_TLS, "client_cert": "required", "peer": False}), 1)
+    encryption = TlsContexts(attrs.evolve(config, tls={**LOCAL_TLS, "client_cert": "required", "peer": False}), 1)
     shutil.copy(directory / "other" / "ca.pem", directory / "ca.pem")
     renew(encryption)
     anna = TlsFiles(directory / "anna.pem", directory / "anna.key")
@@ -178,7 +178,7 @@ def test_an_authority_can_be_removed(config: ClusterConfig) -> None:
 def test_errors_name_the_key_and_the_file(config: ClusterConfig, changes: dict[str, Any], why: str) -> None:
     (config.directory / "cluster.json").write_text("{}")
     with pytest.raises(ConfigError) as caught:
-        Encryption(attrs.evolve(config, tls={**LOCAL_TLS, **changes}), 1)
+        TlsContexts(attrs.evolve(config, tls={**LOCAL_TLS, **changes}), 1)
     assert str(caught.value).startswith(why.format(config.directory))
 
 
@@ -189,7 +189,7 @@ def test_an_encrypted_key_is_refused(config: ClusterConfig) -> None:
     subprocess.run(command, check=True)
     key.with_name("new").replace(key)
     with pytest.raises(ConfigError, match=r"tls\.key: .*/server-1\.key has a passphrase, which nobody could enter"):
-        Encryption(config, 1)
+        TlsContexts(config, 1)
 
 
 @pytest.mark.parametrize(("owner", "call"), [(Path, "read_bytes"), pytest.param(os, "memfd_create", marks=NEEDS_MEMFD)])

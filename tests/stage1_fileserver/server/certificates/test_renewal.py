@@ -7,10 +7,10 @@ import attrs
 import pytest
 
 from fileserver.config import local_cluster
-from fileserver.host.ports.tls import Encryption
+from fileserver.host.ports.tls import TlsContexts
 from fileserver.server.certificates.authority import Authority
 from fileserver.server.certificates.renewal import Renewal, renew_if_due
-from raftnode.network.tls.trial import Validity, try_certificate
+from raftnode.network.tls.certificate_check import Validity, try_certificate
 
 pytestmark = pytest.mark.full
 
@@ -78,7 +78,7 @@ def test_after_the_key_was_cut_off(config):
 
 def test_the_authority_is_replaced_in_three_steps(config):
     renew_if_due(config, 1, NOW)
-    encryption, (cert, key) = Encryption(config, 1), new_authority()
+    encryption, (cert, key) = TlsContexts(config, 1), new_authority()
     ca = config.directory / "ca.pem"
     for file, text, is_due in (
         (ca, ca.read_text() + cert, False),

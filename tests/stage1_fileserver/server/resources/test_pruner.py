@@ -8,7 +8,7 @@ import pytest
 from fileserver.model.commands import ANY_VERSION, Seal, SetRule
 from fileserver.model.keeping.kept import DAY_US, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.server.resources.pruner import LOOK_US, Pruner
+from fileserver.server.resources.pruner import POLL_US, Pruner
 from fileserver.server.service.scheduler import Scheduler
 from tests.support.store.commands import SECOND_US, new_store, propose, run, write
 from tests.support.store.retention import lifecycle
@@ -43,7 +43,7 @@ class Leader:
         while self.clock_us < seconds * SECOND_US:
             pause_us = self.task.send(None)
             self.clock_us += pause_us
-            pauses += pause_us != LOOK_US
+            pauses += pause_us != POLL_US
         return pauses
 
 

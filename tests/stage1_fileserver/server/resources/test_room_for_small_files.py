@@ -10,7 +10,7 @@ import trio
 
 from fileserver.host.process.free_memory import Memory
 from fileserver.server.resources.disk_usage import DiskUsage
-from fileserver.server.resources.headroom import is_crowded
+from fileserver.server.resources.headroom import takes_too_much_memory
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.recent_deletes import RecentDeletes
 
@@ -21,12 +21,12 @@ HOUR_US = 3600_000_000
 @pytest.mark.parametrize("usable_mib", [130, 330, 1300, 23_000])
 def test_a_store_is_crowded_between_a_third_and_half_of_what_fits(usable_mib: int) -> None:
     usable_bytes = usable_mib * MIB
-    assert not is_crowded(usable_bytes // 3, usable_bytes * 2 // 3)
-    assert is_crowded(usable_bytes // 2, usable_bytes // 2)
+    assert not takes_too_much_memory(usable_bytes // 3, usable_bytes * 2 // 3)
+    assert takes_too_much_memory(usable_bytes // 2, usable_bytes // 2)
 
 
 def test_a_small_store_is_not_blamed_for_other_programs() -> None:
-    assert not is_crowded(40 * MIB, -MIB)
+    assert not takes_too_much_memory(40 * MIB, -MIB)
 
 
 @pytest.mark.parametrize(

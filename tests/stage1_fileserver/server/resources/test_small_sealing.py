@@ -21,9 +21,11 @@ async def sleep(duration_us: int) -> None:
     await trio.sleep(duration_us / 1e6)
 
 
-@pytest.mark.parametrize(("is_pressed", "expected_seconds"), [(False, [10, 60, 110]), (True, [*range(10, 120, 10)])])
+@pytest.mark.parametrize(
+    ("is_memory_critical", "expected_seconds"), [(False, [10, 60, 110]), (True, [*range(10, 120, 10)])]
+)
 async def test_a_sweep_that_finds_nothing_is_repeated_sooner_only_if_memory_is_running_out(
-    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, is_pressed: bool, expected_seconds: list[int]
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, is_memory_critical: bool, expected_seconds: list[int]
 ) -> None:
     monkeypatch.setattr(small_sealing, "_VERSIONS_PER_PAUSE", 10)
     backend = Client().backend
@@ -39,7 +41,10 @@ async def test_a_sweep_that_finds_nothing_is_repeated_sooner_only_if_memory_is_r
 
     monkeypatch.setattr(RowIndex, "ranges_after", note_sweep)
     headroom = SimpleNamespace(
-        is_crowded=True, is_pressed=is_pressed, has_cold_files=False, until_crowded=trio.lowlevel.checkpoint
+        is_memory_low=True,
+        is_memory_critical=is_memory_critical,
+        has_cold_files=False,
+        until_memory_low=trio.lowlevel.checkpoint,
     )
     job = SimpleNamespace(may_propose=lambda: True)
     async with trio.open_nursery() as nursery:

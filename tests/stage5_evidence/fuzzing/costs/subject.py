@@ -1,4 +1,4 @@
-"""A standalone server without sockets: the real parser, service, store, jobs and gateway, on a simulated clock."""
+"""An in-memory server without sockets: the real parser, service, store, jobs and gateway, on a simulated clock."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.resources import compactor, pruner
 from fileserver.server.resources.cluster_date import ClusterDate
-from fileserver.server.resources.sealing import IDLE_LOOK_US, SealingJob
+from fileserver.server.resources.sealing import IDLE_POLL_US, SealingJob
 from fileserver.server.service.accounting.tally import RELAYED
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
@@ -36,7 +36,7 @@ _HISTORY_BYTES: Final = 1 << 16
 _FREE_BYTES: Final = 36 << 20
 _STEPS_PER_COST: Final = 10
 _BUSY_US: Final = 30_000
-_IDLE_US: Final = 2 * (pruner.LOOK_US + pruner.PAUSE_US)
+_IDLE_US: Final = 2 * (pruner.POLL_US + pruner.PAUSE_US)
 """Has several slices of a search for due versions, wherever the pruner is in its cycle."""
 _RECEIVED_AT_ONCE: Final = 1 << 16
 _MONTH_US: Final = 32 * DAY_US
@@ -103,7 +103,7 @@ class Subject:
         for step in steps:
             self.run(step)
             if step.startswith("N"):
-                self._idle(max(compactor.LOOK_US, IDLE_LOOK_US) + _BUSY_US)
+                self._idle(max(compactor.POLL_US, IDLE_POLL_US) + _BUSY_US)
 
     def run(self, step: str) -> None:
         """Run a step of a recipe."""

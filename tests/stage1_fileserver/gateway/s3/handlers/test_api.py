@@ -1,4 +1,4 @@
-"""S3's objects, buckets and listings, with boto3 and a standalone server."""
+"""S3's objects, buckets and listings, with boto3 and an in-memory server."""
 
 import hashlib
 import http.client

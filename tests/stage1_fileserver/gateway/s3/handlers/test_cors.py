@@ -1,4 +1,4 @@
-"""CORS rules, and which requests from pages of other sites a standalone server serves."""
+"""CORS rules, and which requests from pages of other sites an in-memory server serves."""
 
 from contextlib import closing
 from http.client import HTTPConnection

@@ -1,4 +1,4 @@
-"""POST forms that boto3 has signed, sent to a standalone server."""
+"""POST forms that boto3 has signed, sent to an in-memory server."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""Public objects, ACLs and tags, with boto3 and a standalone server that has users."""
+"""Public objects, ACLs and tags, with boto3 and an in-memory server that has users."""
 
 import itertools
 import random

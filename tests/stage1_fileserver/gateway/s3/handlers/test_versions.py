@@ -1,4 +1,4 @@
-"""S3's versioning and lifecycle rules, with boto3 and a standalone server."""
+"""S3's versioning and lifecycle rules, with boto3 and an in-memory server."""
 
 import socket
 from contextlib import closing
