@@ -34,8 +34,9 @@ class DamageList:
 
     async def load(self) -> BlobIds:
         """Return the blobs that were damaged when the server last ran."""
-        self._saved = await self._runtime.run_blocking(self._read)
-        return self._saved
+        ids: BlobIds = await self._runtime.run_blocking(self._read)
+        self._saved = ids
+        return ids
 
     async def keep_saved(self, states: BlobStates, changed: Condition) -> None:
         """Rewrite the file whenever the damaged blobs have changed, until cancelled."""
