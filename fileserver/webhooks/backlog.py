@@ -152,9 +152,9 @@ class Backlog:
             self._last_versions[queue] = event.version
         self.received = until
 
-    def take(self, now: float) -> Event | None:
+    def take(self, now: float, *, may_retry: bool = True) -> Event | None:
         """Return an event to post, if any. New events and retries take turns, so that neither starve the others."""
-        is_retry_due = self.retry_at <= now
+        is_retry_due = may_retry and self.retry_at <= now
         self._has_just_retried = is_retry_due and not (self._has_just_retried and self._ready)
         if self._has_just_retried:
             self._retries_resume_at = now + _RETRY_SPACING_SECONDS

@@ -20,8 +20,9 @@ import trio
 from fileserver.client import NotAppliedError, OutcomeUnknownError
 from fileserver.webhooks.backlog import Backlog, DeliveryStatus, Event
 from fileserver.webhooks.payloads import payload
-from fileserver.webhooks.receiver import DeliveryError, Receiver
+from fileserver.webhooks.receiver import DeliveryError, OverloadError, Receiver
 from fileserver.webhooks.source import Source, WrongCluster, now_us
+from fileserver.webhooks.throttle import Throttle
 
 T = TypeVar("T")
 
@@ -67,14 +68,14 @@ class Notifier:
         self._parallel: Final = parallel
         self._warn: Final = warn
         self._changed: Final = threading.Condition()
-        """Guards the backlog, the count of POSTs and the receiver's problems."""
+        """Guards the backlog, the throttle and the receiver's problems."""
         self._stopped: Final = threading.Event()
         self._has_work = trio.Event()
         self._sending: Final = trio.CancelScope()
         self._trio: trio.lowlevel.TrioToken | None = None
         self._bodies: Final = OrderedDict[int, bytes]()
         self._failure: BaseException | None = None
-        self._posting = 0
+        self._throttle: Final = Throttle(parallel)
         self._delivered = 0
         self._has_watched = False
         self._receiver_problems: Final[dict[int, _Problem]] = {}
@@ -84,7 +85,7 @@ class Notifier:
     def start(self) -> None:
         """Start both threads. Nothing joins them, because an unreachable peer would delay the exit."""
         self.spawn(self._read_all, "read")
-        self.spawn(partial(trio.run, self._send_all), "send")
+        self.spawn(partial(trio.run, self.send_all), "send")
 
     def spawn(self, work: Callable[[], None], name: str) -> threading.Thread:
         """Run a function in a new thread. If it fails, delivery stops, and `wait` raises the exception."""
@@ -104,7 +105,7 @@ class Notifier:
         self._wake_sender()
         with self._changed:
             self._changed.notify_all()
-            self._changed.wait_for(lambda: not self._posting, _STOP_SECONDS)
+            self._changed.wait_for(lambda: not self._throttle, _STOP_SECONDS)
         self._call_in_trio(self._sending.cancel)
 
     def progress(self) -> DeliveryStatus:
@@ -180,7 +181,7 @@ class Notifier:
         if resets:
             changes = changes[resets[-1] + 1 :]
             self._fill_gap(changes[0].version - 1 if changes else until)
-        self._add(backlog.events_in(changes, now_us()), until)
+        self.add(backlog.events_in(changes, now_us()), until)
 
     def _fill_gap(self, until: int) -> None:
         backlog = self._backlog
@@ -188,15 +189,17 @@ class Notifier:
             f"warning: versions {backlog.received + 1} to {until} have left the history, so only the files that "
             "still exist are reported, and no deletions or replaced versions"
         )
-        self._add(self._ask(lambda: backlog.events_in_gap(self._source.files(), until, now_us())), until)
+        self.add(self._ask(lambda: backlog.events_in_gap(self._source.files(), until, now_us())), until)
 
-    def _add(self, events: list[Event], until: int) -> None:
+    def add(self, events: list[Event], until: int) -> None:
+        """Queue the events up to a version. The reading thread calls this."""
         with self._changed:
             self._backlog.add(events, until)
         if events:
             self._wake_sender()
 
-    async def _send_all(self) -> None:
+    async def send_all(self) -> None:
+        """Post the queued events until `stop`. The sending thread runs this."""
         self._trio = trio.lowlevel.current_trio_token()
         with self._sending:
             async with trio.open_nursery() as nursery:
@@ -207,10 +210,12 @@ class Notifier:
 
     async def _start_post(self, event: Event, nursery: trio.Nursery) -> None:
         body = await self._body_of(event)
+        while trio.current_time() < self._throttle.resume_at:  # noqa: ASYNC110 - a pause has begun, and may grow
+            await trio.sleep_until(self._throttle.resume_at)
         with self._changed:
             if self._stopped.is_set():
                 return
-            self._posting += 1
+            self._throttle.start(event.version, trio.current_time())
         if self._parallel == 1:  # A task would cost two more turns of the scheduler.
             await self._post(event, body)
         else:
@@ -220,11 +225,16 @@ class Notifier:
         """Return an event to post. Without one, or without a free connection, wait until that may have changed."""
         self._has_work = trio.Event()
         deadline = math.inf
-        if self._posting < self._parallel:
+        throttle = self._throttle
+        now = trio.current_time()
+        if now < throttle.resume_at:
+            deadline = throttle.resume_at
+        elif throttle.admits_new:
             with self._changed:
-                if event := self._backlog.take(trio.current_time()):
+                if event := self._backlog.take(now, may_retry=throttle.admits_retry):
                     return event
-                deadline = self._backlog.retry_at
+                if throttle.admits_retry:
+                    deadline = self._backlog.retry_at
         with trio.move_on_at(deadline):
             await self._has_work.wait()
         return None
@@ -254,11 +264,11 @@ class Notifier:
                 self._note_success(event)
             else:
                 self._note_failure(event, failure)
-            self._posting -= 1
             self._changed.notify_all()
         self._has_work.set()
 
     def _note_success(self, event: Event) -> None:
+        self._throttle.note_success(event.version, trio.current_time())
         self._backlog.accept(event)
         self._bodies.pop(event.version, None)
         self._delivered += 1
@@ -266,7 +276,12 @@ class Notifier:
             self._warn(f"{self._receiver.endpoint.url.authority} has accepted {_subject(event)}")
 
     def _note_failure(self, event: Event, error: DeliveryError) -> None:
-        self._backlog.postpone(event, trio.current_time())
+        now = trio.current_time()
+        if isinstance(error, OverloadError):
+            self._throttle.note_overload(event.version, now, error.pause_seconds)
+        else:
+            self._throttle.note_failure(event.version)
+        self._backlog.postpone(event, now)
         problems = self._receiver_problems
         if event.version not in problems and (len(problems) < _LOGGED_EVENTS_MAX or event == self._backlog.oldest):
             problems[event.version] = _Problem(self._warn)

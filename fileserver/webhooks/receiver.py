@@ -7,10 +7,13 @@ that polls every connection for each request, and closes an idle one only when t
 from __future__ import annotations
 
 import os
+import re
 import socket
 import ssl
+import time
 from collections import deque
 from contextlib import suppress
+from email.utils import mktime_tz, parsedate_tz
 from typing import Any, Final
 
 import httpcore2 as httpcore
@@ -30,6 +33,15 @@ _CLIENT_CERTIFICATE: Final = "a client certificate, which notify can't send: let
 
 class DeliveryError(Exception):
     """The receiver hasn't accepted an event."""
+
+
+class OverloadError(DeliveryError):
+    """The receiver can't keep up: it has answered 429 or 503, or not in time."""
+
+    def __init__(self, text: str, pause_seconds: float = 0.0) -> None:
+        super().__init__(text)
+        self.pause_seconds: Final = pause_seconds
+        """What its ``Retry-After`` asks for."""
 
 
 class _Stream(httpcore.AsyncNetworkStream):
@@ -131,7 +143,7 @@ class Receiver:
             with trio.fail_after(REPLY_SECONDS):
                 connection, response = await self._ask(request)
         except trio.TooSlowError:
-            raise DeliveryError(f"no reply within {REPLY_SECONDS:g} s") from None
+            raise OverloadError(f"no reply within {REPLY_SECONDS:g} s") from None
         except _FAILURES as error:
             raise DeliveryError(_explain(error, is_https=self.endpoint.url.is_https)) from None
         await connection.finish(response)
@@ -158,9 +170,30 @@ class Receiver:
         return _Connection(self._url.origin, stream)
 
 
+def _headers_of(response: httpcore.Response) -> dict[bytes, str]:
+    return {name.lower(): value.decode("latin-1") for name, value in response.headers}
+
+
 def _announces_body(response: httpcore.Response) -> bool:
-    headers = {name.lower(): value for name, value in response.headers}
-    return headers.get(b"content-length", b"0") != b"0" or b"transfer-encoding" in headers
+    headers = _headers_of(response)
+    return headers.get(b"content-length", "0") != "0" or b"transfer-encoding" in headers
+
+
+def _requested_pause(response: httpcore.Response) -> float:
+    """Return the seconds that ``Retry-After`` asks for, or 0. A date counts by the receiver's own clock."""
+    headers = _headers_of(response)
+    value = headers.get(b"retry-after", "")
+    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", value):  # Some rate limiters send fractions.
+        return float(value)
+    now = _timestamp_of(headers.get(b"date", "")) or time.time()
+    return max((_timestamp_of(value) or now) - now, 0)
+
+
+def _timestamp_of(date: str) -> float | None:
+    with suppress(ValueError, OverflowError):
+        if parts := parsedate_tz(date):
+            return float(mktime_tz(parts))
+    return None
 
 
 def _root_cause(error: BaseException) -> BaseException:
@@ -199,4 +232,7 @@ def _require_success(response: httpcore.Response) -> None:
             raise DeliveryError(f"{text}, but redirects aren't followed: give --to the final URL")
         case 4 if status in (401, 403):
             raise DeliveryError(f"{text}: check --auth-file")
+        case 4 | 5 if status in (429, 503):
+            pause_seconds = _requested_pause(response)
+            raise OverloadError(f"{text}, and asks for a pause" if pause_seconds else text, pause_seconds)
     raise DeliveryError(text)

@@ -13,7 +13,7 @@ import trio
 from fileserver.webhooks import receiver as module
 from fileserver.webhooks.backlog import Filter
 from fileserver.webhooks.endpoint import Endpoint, Url, read_authorization
-from fileserver.webhooks.receiver import DeliveryError, Receiver
+from fileserver.webhooks.receiver import DeliveryError, OverloadError, Receiver
 from fileserver.webhooks.record import key_of
 from tests.support import webhooks
 from tests.support.pki import AUTHORITY, LOOPBACK, Pki
@@ -223,7 +223,39 @@ async def test_a_reply_that_trickles_in_runs_out_of_time(monkeypatch):
     monkeypatch.setattr(module, "REPLY_SECONDS", 0.2)
     pieces = (b"HTTP/1.1 200 OK\r\n", *[b"A: b\r\n"] * 5000, b"\r\n")
     async with scripted(*pieces, pause_seconds=0.01) as receiver:
-        assert "no reply within" in await failure_of(receiver)
+        with pytest.raises(OverloadError, match="no reply within"):
+            await receiver.post(b"{}")
+
+
+@pytest.mark.parametrize("status", [429, 503])
+@pytest.mark.parametrize(
+    ("headers", "seconds"),
+    [
+        ("Server: any", 0),
+        ("Retry-After: 30", 30),
+        ("retry-after:  1.5 ", 1.5),
+        ("Retry-After: " + "9" * 400, float("inf")),
+        ("Date: Sun, 06 Nov 1994 08:49:37 GMT\r\nRetry-After: Sun, 06 Nov 1994 08:49:57 GMT", 20),
+        ("Date: Sun, 06 Nov 1994 08:49:37 GMT\r\nRetry-After: Sun Nov  6 08:49:57 1994", 20),
+        ("Retry-After: Sun, 06 Nov 1994 08:49:57 GMT", 0),
+        ("Retry-After: Sun, 06 Nov 99999999999 08:49:57 GMT", 0),
+        *[(f"Retry-After: {value}", 0) for value in ("", "-1", "nan", "soon", "²")],
+    ],
+    ids=lambda value: str(value)[-40:],
+)
+async def test_an_overload_comes_with_the_requested_pause(status, headers, seconds):
+    async with scripted(f"HTTP/1.1 {status} Busy\r\n{headers}\r\n\r\n".encode("latin-1")) as receiver:
+        with pytest.raises(OverloadError) as failure:
+            await receiver.post(b"{}")
+    assert failure.value.pause_seconds == seconds
+
+
+@pytest.mark.parametrize("status", [400, 413, 500])
+async def test_other_refusals_are_no_overload(status):
+    async with scripted(b"HTTP/1.1 %d No\r\nRetry-After: 30\r\n\r\n" % status) as receiver:
+        with pytest.raises(DeliveryError) as failure:
+            await receiver.post(b"{}")
+    assert failure.type is DeliveryError
 
 
 @pytest.fixture
