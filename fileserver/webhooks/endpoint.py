@@ -34,8 +34,11 @@ class Url:
     @classmethod
     def parse(cls, text: str) -> Url:
         """Raise ValueError unless this is an absolute URL for HTTP."""
+        text = text.strip()
+        if len(text.splitlines()) > 1 or "\t" in text:  # `urlsplit` would silently join the pieces.
+            raise ValueError("the URL contains a line break or a tab: give one URL, and nothing else")
         try:
-            parts = urlsplit(text.strip())
+            parts = urlsplit(text)
             host = (parts.hostname or "").encode("idna").decode()
             port = _PORTS[parts.scheme] if parts.port is None else parts.port
             target = quote(parts.path or "/", _SAFE_IN_TARGET)

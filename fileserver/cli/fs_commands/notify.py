@@ -151,9 +151,19 @@ def _checked_prefix(prefix: str, *, may_be_short: bool) -> Name:
 def _endpoint(url: str | None, auth_file: Path | None = None, ca_file: Path | None = None) -> Endpoint:
     """Without a URL, take the one that ``--service`` has stored, since every user can read units and command lines."""
     try:
-        return Endpoint(Url.parse(url or read_secret(setting("to-url-file")) or ""), auth_file, ca_file)
+        return Endpoint(Url.parse(url) if url else _stored_url(), auth_file, ca_file)
     except ValueError as error:
         fail(str(error))
+
+
+def _stored_url() -> Url:
+    """Raise ValueError, which names the file if there is one."""
+    file = setting("to-url-file")
+    text = read_secret(file)
+    try:
+        return Url.parse(text or "")
+    except ValueError as error:
+        raise ValueError(f"{file}: {error}" if file else str(error)) from None
 
 
 def _turn_off(cluster: ClusterAccess, prefix: Name, to: str, wanted: Filter, *, as_json: bool) -> None:

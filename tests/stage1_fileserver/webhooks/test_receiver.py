@@ -74,6 +74,13 @@ def test_a_bad_url_is_refused_without_being_shown(text):
         Url.parse(text)
 
 
+@pytest.mark.parametrize("separator", ["\n", "\r\n", "\r", "\t", "\u2028"])
+def test_a_second_line_is_not_joined_to_a_url(separator):
+    assert Url.parse(f"{separator}http://host/a{separator}").target == "/a"
+    with pytest.raises(ValueError, match=r"^the URL contains a line break or a tab"):
+        Url.parse(f"http://host/a{separator}http://host/old")
+
+
 async def test_the_path_the_query_and_the_password_of_a_url_are_sent():
     with webhooks.Receiver() as server:
         async with receiver_at(f"http://anna:p%40ss@127.0.0.1:{server.server_port}/é x%2F?a=b&c=d#part") as receiver:

@@ -292,6 +292,14 @@ def test_a_narrowed_permission_stops_the_command_and_loses_nothing(receiver, sta
     assert events == [(CREATED, "b/first"), (CREATED, "b/hidden"), (REMOVED, "b/first"), (CREATED, "b/part/last")]
 
 
+def test_a_second_line_in_the_file_of_the_url_is_refused(cluster, tmp_path, monkeypatch):
+    (tmp_path / "url").write_text("http://127.0.0.1:9/secret\n# The old receiver\n")
+    monkeypatch.setenv("QUINTET_TO_URL_FILE", str(tmp_path / "url"))
+    result = fs(cluster.servers, "notify", "b/", "--set-position", "now")
+    assert (result.returncode, "secret" in one_line(result)) == (2, False)
+    assert f"{tmp_path / 'url'}: the URL contains a line break" in one_line(result)
+
+
 def test_the_command_outlasts_an_outage_of_the_cluster(receiver, state):
     with testing.cluster() as cluster, notifying(state, cluster.servers, "b/", receiver.url):
         for name in ("b/before", "b/after"):
