@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+import shlex
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 
-from fileserver.client.errors import GoneError, NoSuchFileError
+from fileserver.client.errors import GoneError, NoSuchFileError, SplitDatabaseError
 from fileserver.client.file_revert import Streamer
 from fileserver.client.history.past import AnySession
 from fileserver.client.selection.clashes import existing, existing_in
@@ -24,6 +25,7 @@ from fileserver.model.sqlite_files import (
     SHARED_MEMORY_SUFFIX,
     WAL_HEADER,
     database_of,
+    has_magic_number,
     has_pages_to_restore,
     journals_of,
     saved_header_in,
@@ -31,12 +33,14 @@ from fileserver.model.sqlite_files import (
 
 
 async def without_routine_deletions(
-    session: Streamer, reversals: Sequence[Reversal], databases: Collection[Name]
+    session: Streamer, reversals: Sequence[Reversal], databases: Collection[Name], is_covered: Callable[[Name], bool]
 ) -> list[Reversal]:
     """Leave out the companion files that SQLite has deleted itself, or doesn't need.
 
     SQLite commits by deleting its rollback journal, so bringing that back would roll back the commit. SQLite deletes
     a log once the database has all of its pages. Any other log returns, unless the database has changed since.
+
+    Raises SplitDatabaseError if a database would come back, and nothing tells whether it needs its rollback journal.
     """
     by_name = {each.name: each for each in reversals}
     present = await existing(session, databases)
@@ -53,7 +57,12 @@ async def without_routine_deletions(
         if reversal.name.endswith(ROLLBACK_SUFFIX):
             if database is None or reversal.since < database.earlier:
                 return False
-            return reversal.since >= database.since or await _is_uncommitted(session, reversal, database)
+            if reversal.since >= database.since:
+                return True
+            is_uncommitted = await _is_uncommitted(session, reversal, database)
+            if is_uncommitted is None and database.verdict is UndoVerdict.READY and is_covered(name):
+                raise _undecidable(reversal, database)
+            return bool(is_uncommitted)
         if reversal.current and reversal.verdict is not UndoVerdict.SAME:
             return False
         if database is not None and reversal.since >= database.since:
@@ -115,11 +124,11 @@ async def _split(download: Download, size_bytes: int) -> AsyncIterator[bytes]:
         rest = rest[end:]
 
 
-async def _is_uncommitted(session: Streamer, journal: Reversal, database: Reversal) -> bool:
+async def _is_uncommitted(session: Streamer, journal: Reversal, database: Reversal) -> bool | None:
     """Return whether a rollback journal that was deleted before its database was that of an unfinished transaction.
 
     A commit and ``rm -r`` leave the same sequence of changes. But each commit increments a counter in the database's
-    header, and first saves the old header in the journal.
+    header, and first saves the old header in the journal. Returns None if that header is encrypted, as by SQLCipher.
     """
     if not journal.earlier or not database.earlier:
         return False
@@ -127,6 +136,8 @@ async def _is_uncommitted(session: Streamer, journal: Reversal, database: Revers
         if not has_pages_to_restore(await _earlier_header(session, journal)):
             return False
         header = await _earlier_header(session, database)
+        if not has_magic_number(header):
+            return None
         with await session.download(ReadRange(journal.name, 0, VERSION_MAX, journal.earlier)) as download:
             window = b""
             while piece := await download.read():
@@ -135,6 +146,17 @@ async def _is_uncommitted(session: Streamer, journal: Reversal, database: Revers
                     return saved == header
         return True
     return False
+
+
+def _undecidable(journal: Reversal, database: Reversal) -> SplitDatabaseError:
+    journal_name, name = (shlex.quote(each.name.decode(errors="replace")) for each in (journal, database))
+    return SplitDatabaseError(
+        f"nothing was changed, because the SQLite database {name} is encrypted or damaged, so it isn't known whether "
+        f"it needs its journal {journal_name}, which would roll back its last transaction: bring back the database "
+        f"alone with `bin/fs undo {name} --since {database.since} --only-deletes`, and then repeat this undo. Only if "
+        "its program crashed during that transaction, put the journal beside it before you open it: "
+        f"`bin/fs read {journal_name} --version {journal.earlier}` prints that"
+    )
 
 
 async def _earlier_header(session: AnySession, reversal: Reversal, size_bytes: int = HEADER_BYTES) -> bytes:
