@@ -86,6 +86,11 @@ class DeniedError(BadRequestError):
     """The user has no permission for this, or the token is wrong. Nothing was changed."""
 
 
+def lacks_permission(error: DeniedError) -> bool:
+    """Return whether a permission would help. It wouldn't with a wrong token, or if a cluster has no users."""
+    return error.reason in (Reason.NO_PERMISSION, Reason.SIGN_IN_FIRST)
+
+
 class UnsupportedError(BadRequestError):
     """The server runs a release that doesn't have this request. Nothing was changed."""
 

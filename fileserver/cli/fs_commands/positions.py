@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from fileserver.cli.common import fail, warn
 from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client.errors import lacks_permission
 from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import Name
 from fileserver.model.versions import WEBHOOKS_SINCE
@@ -118,7 +119,9 @@ def turn_off(client: Client, prefix: Name, webhook_id: str) -> bool:
     """Remove a record, and return whether there was one."""
     try:
         is_removed = remove_record(client, prefix, webhook_id)
-    except DeniedError:
+    except DeniedError as error:
+        if not lacks_permission(error):
+            raise
         fail(
             f"only the user of the webhook {webhook_id} and the admins of its prefix can remove it: sign in as one, "
             "and give a prefix that this user can read completely"

@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Final, TypeAlias
 
 from fileserver.client.arguments import When
-from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.client.errors import DeniedError, NoSuchFileError, lacks_permission
 from fileserver.client.history.past import AnySession, check_known, explaining_gaps, find_instant, list_known
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.exclusions import Exclusions
@@ -160,6 +160,8 @@ async def may_read_all(session: AnySession, prefix: Name, *, counts_public: bool
     probe = prefix if is_too_long(prefix + b"%00") else prefix + b"%00"
     try:
         await session.call(ListFiles(probe, limit=1) if counts_public else ListRules(probe))
-    except DeniedError:
+    except DeniedError as error:
+        if not lacks_permission(error):
+            raise
         return False
     return True

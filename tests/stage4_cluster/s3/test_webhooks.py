@@ -286,6 +286,9 @@ def test_a_narrowed_permission_stops_the_command_and_loses_nothing(receiver, sta
         with notifying(state, cluster.servers, "b/", receiver.url, environment=login) as again:
             assert again.wait(60) == 2
         assert "can't read all of b/" in again.output
+        with notifying(state, cluster.servers, "b/", receiver.url, environment=login | {"QUINTET_TOKEN": "x"}) as again:
+            assert again.wait(60) == 2
+        assert "the token is wrong" in again.output
         admin.users.change("hook", read=["b/"])
         with notifying(state, cluster.servers, "b/", receiver.url, environment=login):
             events = receiver.until("b/part/last")

@@ -21,7 +21,7 @@ import pytest
 from fileserver import __version__
 from fileserver.client import Client, DeniedError
 from fileserver.host.process.programs import IMAGE_VARIABLE
-from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.clusters import ROOT, program_command, program_environment, run_program
 from tests.support.operations.upgrades import AT_PREVIOUS_VERSION
 from tests.support.processes import Process
 
@@ -193,6 +193,29 @@ def upgrade_the_image(directory: Path) -> None:
 
 def test_an_upgrade_of_the_image_locks_nobody_out(tmp_path: Path) -> None:
     in_own_network(upgrade_the_image, tmp_path)
+
+
+def run_jobs_on_another_machine(directory: Path) -> None:
+    configure(directory, SERVER)
+    with running(directory, 1):
+        with Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+            client.write("b/a", "1")
+        route = f"ip route replace local {SERVER} dev lo table local src {PRIVATE}"
+        subprocess.run(route.split(), check=True)
+        notify = ("notify", "b/", "--to", "http://127.0.0.1:9/")
+        jobs = [
+            notify,
+            (*notify, "--off"),
+            (*notify, "--set-position", "0"),
+            ("get", "b/", directory / "b", "--delete"),
+        ]
+        for job in jobs:
+            done = run_program("fs", "--servers", f"{SERVER}:8080", *job)
+            assert (done.returncode, names_remedies(done.stderr.encode())) == (2, True), done
+
+
+def test_jobs_blame_no_permission_if_the_cluster_has_no_users(tmp_path: Path) -> None:
+    in_own_network(run_jobs_on_another_machine, tmp_path)
 
 
 def assert_only_readiness(readiness: tuple[int, bytes], status_of_others: int) -> None:
