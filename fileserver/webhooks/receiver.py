@@ -1,7 +1,8 @@
 """Post JSON to one URL with httpcore, on Trio. Messages never contain the URL, which may be a secret.
 
 httpcore knows no proxy variables, redirects or cookies, and a webhook wants none. Its pool isn't used either, because
-that polls every connection for each request, and closes an idle one only when the next request is made.
+that closes an idle connection only when another request begins or ends. Until then, the connection occupies a
+single-threaded receiver, and the requests on all others time out.
 """
 
 from __future__ import annotations
