@@ -277,8 +277,6 @@ class RestApi:
         """Add what all responses have. The names of headers are in lower case, which shell scripts may rely on."""
         if request is not None and (origin := self._own_origin(request)):
             response.headers |= cors.permission_for(origin)
-        if request is not None and "cookie" in request.headers:
-            response.headers = page_cookie.deletion_of_unencrypted(request) | response.headers
         headers = response.headers = {name.lower(): value for name, value in response.headers.items()}
         if isinstance(response.body, bytes) and response.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
             headers.setdefault("content-length", str(len(response.body)))

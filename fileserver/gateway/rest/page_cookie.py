@@ -11,17 +11,20 @@ from __future__ import annotations
 import re
 import secrets
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from hashlib import sha256, shake_256
-from typing import Final
+from hashlib import sha256
+from typing import TYPE_CHECKING, Final
 
 from fileserver.gateway.http.messages import Request
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 SHARE: Final = "page-share"
 """The header with the share. Downloads, players and frames can't send one, so they end their query with it."""
 _SHARE_BYTES: Final = 16
 _SHARE_FIELD: Final = re.compile(rb"page-share=([0-9a-f]{32})")
-_UNENCRYPTED: Final = "quintet-user"
-"""The cookie of 0.12.0 and earlier, which contains the token."""
+_NONCE: Final = bytes(12)
+"""A constant is safe, because each share encrypts only one cookie."""
 # Without a Path, the cookie is for the folder of /session. Other applications behind the same proxy don't get it.
 _ATTRIBUTES: Final = "HttpOnly; SameSite=strict"
 
@@ -29,30 +32,24 @@ _ATTRIBUTES: Final = "HttpOnly; SameSite=strict"
 def issue(credentials: bytes, *, is_secure: bool) -> dict[str, str]:
     """Return the response headers that give a browser a new cookie and its share."""
     share = secrets.token_hex(_SHARE_BYTES)
-    value = urlsafe_b64encode(_masked(credentials, share)).decode()
+    value = urlsafe_b64encode(_encrypt(credentials, share)).decode()
     cookie = f"{_name_for(share)}={value}; {_ATTRIBUTES}"
     return {"Set-Cookie": f"{cookie}; Secure" if is_secure else cookie, SHARE: share}
 
 
 def credentials_in(request: Request) -> bytes | None:
-    """Return what `issue` was given, if the request has both parts. Raise ValueError if the cookie is malformed."""
+    """Return what `issue` was given, if the request has both parts. Raise ValueError if they don't match."""
     share = request.headers.get(SHARE)
     if share is None:
         return None
     value = _cookies(request).get(_name_for(share))
-    return None if value is None else _masked(urlsafe_b64decode(value), share)
+    return None if value is None else _decrypt(urlsafe_b64decode(value), share)
 
 
 def deletion(request: Request) -> dict[str, str]:
     """Return the response header that deletes the cookie of a request's share, if it has one."""
     share = request.headers.get(SHARE)
-    return {} if share is None else _deletion_of(_name_for(share))
-
-
-def deletion_of_unencrypted(request: Request) -> dict[str, str]:
-    """Return the response header that deletes the cookie of earlier releases, if the request has it."""
-    is_in_cookies_folder = request.raw_path.count(b"/") == 1
-    return _deletion_of(_UNENCRYPTED) if is_in_cookies_folder and _UNENCRYPTED in _cookies(request) else {}
+    return {} if share is None else {"Set-Cookie": f'{_name_for(share)}=""; Max-Age=0; {_ATTRIBUTES}'}
 
 
 def move_share_to_headers(request: Request) -> None:
@@ -68,16 +65,27 @@ def _cookies(request: Request) -> dict[str, str]:
     return {name: value for name, _, value in fields}
 
 
-def _deletion_of(name: str) -> dict[str, str]:
-    return {"Set-Cookie": f'{name}=""; Max-Age=0; {_ATTRIBUTES}'}
-
-
 def _name_for(share: str) -> str:
     """Return the cookie's name. The ports of a host have the same cookies, but each has its own storage and share."""
     return f"quintet-{sha256(share.encode('latin-1')).hexdigest()[:12]}"
 
 
-def _masked(data: bytes, share: str) -> bytes:
-    """Encrypt or decrypt. This is a stream cipher, so a share must never be used for a second cookie."""
-    pad = shake_256(share.encode("latin-1")).digest(len(data))
-    return bytes(byte ^ mask for byte, mask in zip(data, pad, strict=True))
+def _encrypt(credentials: bytes, share: str) -> bytes:
+    return _cipher(share).encrypt(_NONCE, credentials, None)
+
+
+def _decrypt(value: bytes, share: str) -> bytes:
+    """Raise ValueError if the cookie was altered, or belongs to another share."""
+    from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - see `_cipher`
+
+    try:
+        return _cipher(share).decrypt(_NONCE, value, None)
+    except InvalidTag:
+        raise ValueError("the cookie doesn't belong to this share") from None
+
+
+def _cipher(share: str) -> AESGCM:
+    # The library takes 7 MiB, and only gateways with signed-in browsers need it.
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415
+
+    return AESGCM(bytes.fromhex(share))

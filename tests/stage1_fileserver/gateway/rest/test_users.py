@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from base64 import b64encode, urlsafe_b64decode
+from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
 from functools import partial
 
 import pytest
@@ -201,11 +201,14 @@ def test_a_cookie_with_a_wrong_token_is_removed(own_web: Web) -> None:
     assert answer.headers["set-cookie"].startswith(f'{headers["Cookie"].partition("=")[0]}=""; Max-Age=0')
 
 
-@pytest.mark.parametrize("path", ["/", "/session", "/cluster", "/files"])
-def test_the_unencrypted_cookie_of_earlier_releases_is_ignored_and_removed(web: Web, path: str) -> None:
-    cookie = f"other=1; quintet-user={b64encode(b'anna:secret').decode()}"
-    assert web("GET", path, Cookie=cookie).headers["set-cookie"].startswith('quintet-user=""; Max-Age=0')
-    assert web("GET", "/files/conf/a", Cookie=cookie).status == 401
+def test_another_port_cannot_change_the_user_in_a_cookie(own_web: Web) -> None:
+    """Anna and root have the same token here, so a cookie that could be altered would sign her in as root."""
+    cookie, share = page_headers(own_web, "anna").values()
+    name, _, value = cookie.partition("=")
+    encrypted = urlsafe_b64decode(value)
+    user = bytes(byte ^ old ^ new for byte, old, new in zip(encrypted, b"anna", b"root", strict=False))
+    altered = urlsafe_b64encode(user + encrypted[len(user) :]).decode()
+    assert own_web("GET", "/files/conf/a", Cookie=f"{name}={altered}", Page_Share=share).status == 401
 
 
 def test_the_size_of_a_sign_in_is_limited_whatever_content_length_says(web: Web) -> None:

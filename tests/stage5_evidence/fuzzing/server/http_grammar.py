@@ -208,8 +208,8 @@ _REQUESTS: Final = (
     _request("POST /session", body="{session_content}"),
     _request("DELETE /session"),
     _request("GET /files/a/1", "Authorization: {authorization}"),
-    _request("GET /session", "Cookie: quintet-user={cookie}"),
-    _request("GET /session", "Cookie: quintet-ca978112ca1b={cookie}", "Page-Share: a"),  # The name is the share's hash.
+    # The name of the cookie is the hash of the share.
+    _request("GET /session", "Cookie: quintet-3ba3f5f43b92={cookie}", "Page-Share: " + "a" * 32),
     _request("GET /files/a/1", "Origin: {origin}"),
     _request("GET /", "Sec-Fetch-Site: {text}", "X-Forwarded-Proto: {text}", "X-Forwarded-Host: {host}"),
     _request("OPTIONS /files/a/1", "Origin: http://localhost", "Access-Control-Request-Method: {text}"),
