@@ -419,7 +419,9 @@ def run_member(
             configured = config.server(server_id).client
             ports = tuple(address.port for address in server.addresses.values())
             http = reachable_at(server.http)
-            local = LocalServer(directory, configured, server.client, client_files(config, server_id), ports, http)
+            http_has_tls = config.tls_of("http") is not None
+            tls = client_files(config, server_id)
+            local = LocalServer(directory, configured, server.client, tls, ports, http, http_has_tls)
             opened = partial(remember_server, local)
             run = partial(serve, config, server_id, directory, server, opened=opened, provision=provision)
             damage = trio.run(until_stopped, stopped, run, clock=WakingClock())

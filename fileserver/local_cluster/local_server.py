@@ -41,6 +41,7 @@ class LocalServer:
     """All ports that it listens on. Releases before 0.10.0 didn't record them."""
     http: Address | None = None
     """Where a container's health check reaches the HTTP port. Releases before 0.14.0 didn't record it."""
+    http_has_tls: bool = False
 
     @classmethod
     def read(cls, directory: Path) -> LocalServer | None:
@@ -52,7 +53,7 @@ class LocalServer:
             configured = Address.parse(contact["configured"])
             listening = Address.parse(contact["listening"])
             http = Address.parse(contact["http"]) if contact.get("http") else None
-            return cls(directory, configured, listening, tls, ports, http)
+            return cls(directory, configured, listening, tls, ports, http, contact.get("http_has_tls", False))
         return None
 
     def write(self) -> None:
@@ -66,6 +67,7 @@ class LocalServer:
             "tls": tls,
             "ports": self.ports,
             "http": self.http and str(self.http),
+            "http_has_tls": self.http_has_tls,
         }
         state_files.write(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")
 

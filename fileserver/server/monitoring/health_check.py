@@ -30,7 +30,7 @@ def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory:
     Raises:
         OSError: the server isn't healthy, or doesn't answer.
     """
-    url = url.replace(f"//{_USUAL_ADDRESS}/", f"//{_http_address(Path(directory))}/", 1)
+    url = _with_recorded_address(url, Path(directory))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if url.startswith("http:"):
         try:
@@ -47,13 +47,18 @@ def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory:
     _get(url.replace("http:", "https:", 1), context)
 
 
-def _http_address(directory: Path) -> str:
-    """Return the address that the server has recorded. Its configuration may have been edited since it started."""
+def _with_recorded_address(url: str, directory: Path) -> str:
+    """Replace the usual address with the server's record. Its configuration may have been edited since it started."""
+    scheme, is_usual, path = url.partition(f"://{_USUAL_ADDRESS}/")
+    if not is_usual:
+        return url
     for pid_file in directory.glob("server-*/pid"):
         with suppress(OSError, ValueError, KeyError):
             contact = json.loads(content_of(pid_file.with_name(CONTACT_NAME).read_bytes()))
-            return str(contact["http"])
-    return _USUAL_ADDRESS
+            if contact.get("http_has_tls"):  # An attempt without TLS would count as a client's error.
+                scheme = "https"
+            return f"{scheme}://{contact['http']}/{path}"
+    return url
 
 
 def _get(url: str, context: ssl.SSLContext) -> None:

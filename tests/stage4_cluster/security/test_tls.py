@@ -16,8 +16,10 @@ import pytest
 import trio
 
 from fileserver.client import Client, NotAppliedError, TlsFiles
+from fileserver.server.monitoring import health_check
 from raftnode.network.tls.certificates import client_context
-from tests.support.clusters import Figure, MakeCluster, ProcessCluster
+from tests.support.clusters import Figure, MakeCluster, ProcessCluster, eventually
+from tests.support.deployment.manifests import instruction
 from tests.support.line_client import connected
 from tests.support.operations.configuration import settings
 
@@ -31,6 +33,29 @@ def trusting(certificates: Path) -> ssl.SSLContext:
 
 def addresses(cluster: ProcessCluster) -> list[str]:
     return [f"127.0.0.1:{cluster.port(server_id)}" for server_id in cluster.ids]
+
+
+async def test_the_health_check_of_the_image_causes_no_errors_to_alert_on(
+    make_cluster: MakeCluster, certificates: Path, trusting: ssl.SSLContext
+) -> None:
+    cluster = make_cluster(1, tls=settings(certificates))
+    cluster.tls = trusting
+    await cluster.start()
+
+    def get(path: str) -> str:
+        with closing(HTTPSConnection("127.0.0.1", cluster.port(1) + 100, context=trusting, timeout=30)) as connection:
+            connection.request("GET", path)
+            return connection.getresponse().read().decode()
+
+    async def metrics_with_a_request() -> str | None:
+        text = await trio.to_thread.run_sync(get, "/metrics")
+        return None if 'quintet_client_requests_total{protocol="http"} 0\n' in text else text
+
+    arguments = instruction("HEALTHCHECK")[-1], str(cluster.config_file), str(cluster.directory)
+    await trio.to_thread.run_sync(health_check.urlopen, *arguments)
+    await trio.to_thread.run_sync(get, "/files/missing")
+    metrics = await eventually("the gateway has reported its requests", metrics_with_a_request)
+    assert 'quintet_client_errors_total{protocol="http"} 0\n' in metrics
 
 
 async def test_all_ports_are_encrypted(make_cluster: MakeCluster, certificates: Path) -> None:
