@@ -21,6 +21,8 @@ from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
 
+RCLONE = "rclone sync --no-unicode-normalization --delete-before . offsite:quintet"
+
 
 def needs(program: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(not shutil.which(program), reason=f"{program} isn't installed")
@@ -92,6 +94,10 @@ def rsync_to(copy: Path) -> str:
     return line.replace("backup@offsite.example.com:quintet", str(copy))
 
 
+def rclone_to(copy: Path) -> str:
+    return manual(RCLONE).replace("offsite:quintet", str(copy))
+
+
 @needs("rsync")
 def test_rsync(office: Office) -> None:
     for _ in office.nights():
@@ -114,8 +120,22 @@ def test_rsync_after_a_night_on_which_it_has_failed(office: Office) -> None:
 @needs("rclone")
 def test_rclone_to_a_disk(office: Office) -> None:
     for _ in office.nights():
-        office.back_up(f"rclone sync . {office.copy}")
+        office.back_up(rclone_to(office.copy))
         office.check_copy()
+
+
+@pytest.mark.slow
+@needs("rclone")
+def test_rclone_with_names_that_it_could_confuse(office: Office) -> None:
+    composed = "caf\u00e9"
+    decomposed = "cafe\u0301"
+    for names in ([decomposed, "a", "b/c"], [composed, "a/c", "b"], [composed, decomposed]):
+        for name in names:
+            office.client.write(f"odd/{name}", name)
+        office.back_up(rclone_to(office.copy))
+        office.check_copy()
+        for name in names:
+            office.client.delete(f"odd/{name}")
 
 
 @pytest.mark.slow
@@ -124,7 +144,7 @@ def test_rclone_to_s3(office: Office, s3: str) -> None:
     settings = {"TYPE": "s3", "PROVIDER": "Other", "ENDPOINT": s3, "ACCESS_KEY_ID": "any", "SECRET_ACCESS_KEY": "any"}
     office.environment |= {f"RCLONE_CONFIG_OFFSITE_{name}": value for name, value in settings.items()}
     for _ in office.nights():
-        office.back_up(manual("rclone sync . offsite:quintet"))
+        office.back_up(manual(RCLONE))
         office.run(f"rm -rf {office.copy}; rclone copy offsite:quintet {office.copy}")
         office.check_copy()
 
