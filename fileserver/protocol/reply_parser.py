@@ -252,7 +252,7 @@ def _dumped_files(buffer: ReplyBuffer, files: int) -> _Steps[Item]:
         else:
             return _error(line)
     line = yield from _line(buffer)
-    while line == b"CHECKING":  # Servers before 0.12.0 also send this while they pass newer files at the end.
+    while line == b"CHECKING":  # A keep-alive may come anywhere.
         line = yield from _line(buffer)
     return End() if line == b"END" else _error(line)
 

@@ -14,13 +14,12 @@ from typing import Final
 import attrs
 
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
-from fileserver.client.session import expect, run, status_in
+from fileserver.client.session import expect, run
 from fileserver.model.answers import FoundWebhook
 from fileserver.model.commands import NoteWebhook, RetireWebhook, SetWebhook
 from fileserver.model.copies.progress import KEY_DIGITS, ProgressRecord, webhook_id
 from fileserver.model.files import Name
-from fileserver.model.queries import FindWebhook, GetStatus
-from fileserver.model.versions import WEBHOOKS_SINCE
+from fileserver.model.queries import FindWebhook
 from fileserver.webhooks.backlog import DeliveryStatus, Filter
 from fileserver.webhooks.endpoint import Url
 from fileserver.webhooks.source import require_cluster
@@ -78,17 +77,11 @@ class WebhookRecord:
         """The webhook's name in the status."""
         return webhook_id(self.key)
 
-    def is_supported(self) -> bool:
-        """Return whether the cluster's version has records of webhooks."""
-        return status_in(run(self.client.session.call(GetStatus()))).cluster_version >= WEBHOOKS_SINCE
-
     def read(self) -> ProgressRecord | None:
         """Return the record, if there is one."""
         try:
             return expect(FoundWebhook, run(self.client.session.call(FindWebhook(self.key, self.prefix)))).record
-        except DeniedError:
-            raise
-        except (NoSuchFileError, BadRequestError):  # A cluster with a server that lacks this request has no records.
+        except NoSuchFileError:
             return None
 
     def set(self, version: int, *, only_if_missing: bool = False) -> int:
@@ -158,8 +151,6 @@ class Recorder:
 
     def _update(self, progress: DeliveryStatus) -> None:
         record = self._record
-        if self._epoch is None and not record.is_supported():
-            return
         found = record.read()
         require_cluster(record.client, self._cluster_id)
         if found is None and self._has_seen_record:  # Removing the record ends the reason for a denial.

@@ -46,7 +46,7 @@ def test_a_dump_encodes_many_rules_in_several_turns() -> None:
     server = Server()
     server.backend.apply(*(SetLifecycle(b"b%d/" % number, b'{"id":"r","days":1}\n' * 1000) for number in range(3)))
     client = Client(server)
-    client.sends(b"salvage-all 11\r\n")
+    client.sends(b"salvage-all 12\r\n")
     turns = [lines_run(server.backend.complete_reads), *(lines_run(server.service.turn) for _ in range(20))]
     assert client.takes().count(b"\nlifecycle ") == 3000
     assert max(turns) < sum(turns) / 2

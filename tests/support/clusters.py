@@ -30,8 +30,8 @@ from tests.support.line_client import connected
 from tests.support.programs import package_of
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
-PREVIOUS_RELEASE: Final = "896f3bec"
-"""The commit of 0.12.0, from which upgrades must roll."""
+PREVIOUS_RELEASE: Final = "f8fb5c65"
+"""The commit of 0.13.0, from which upgrades must roll."""
 READY_SECONDS: Final = 60.0
 END_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 0.02

@@ -268,7 +268,6 @@ class _Webhook:
         state, found = positions.find_start(self._record)
         if found is not None:
             return state, found.epoch
-        positions.require_records(self._record)
         try:
             epoch = self._record.set(state.version, only_if_missing=True)
         except DeniedError:

@@ -10,7 +10,6 @@ from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.errors import lacks_permission
 from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import Name
-from fileserver.model.versions import WEBHOOKS_SINCE
 from fileserver.webhooks import state_file
 from fileserver.webhooks.record import WebhookRecord, not_yours, remove_record
 from fileserver.webhooks.source import current_state, has_inherited_files
@@ -54,15 +53,6 @@ def announce_new(record: WebhookRecord, version: int) -> None:
     warn(f"the webhook {record.id} is new, so it begins now, after version {version}; {rest}")
 
 
-def require_records(record: WebhookRecord) -> None:
-    """End the program if only a state file can hold the position."""
-    if not record.is_supported():
-        fail(
-            f"the cluster records positions only from cluster version {WEBHOOKS_SINCE}: upgrade all its servers, or "
-            "name a file with --state, so that a restart misses nothing"
-        )
-
-
 def state_at(client: Client, prefix: Name, position: int | str) -> SavedPosition:
     """Return the state for a version or `NOW` in the client's cluster."""
     current = current_state(client, prefix)
@@ -88,7 +78,6 @@ def move_to(path: Path, state: SavedPosition) -> bool:
 
 def move_record(record: WebhookRecord, version: int) -> bool:
     """Set the position in the cluster, and return whether it differed."""
-    require_records(record)
     found = record.read()
     is_change = found is None or found.version != version
     try:
@@ -109,8 +98,7 @@ def move_record(record: WebhookRecord, version: int) -> bool:
 def copy_to_record(record: WebhookRecord, version: int, *, only_if_missing: bool = False) -> None:
     """Let the record follow a state file, so that another machine would continue there too."""
     try:
-        if record.is_supported():
-            record.set(version, only_if_missing=only_if_missing)
+        record.set(version, only_if_missing=only_if_missing)
     except ClientError as error:
         warn(f"warning: only the state file has this position, because the cluster hasn't recorded it: {error}")
 

@@ -98,5 +98,5 @@ async def read_settings(session: AnySession, prefix: Name = b"") -> PrefixSettin
     if rights["is_admin"] or not rights["is_signed_out"]:  # A denial would end up in the audit log.
         with suppress(DeniedError):  # A certificate can name a user that doesn't exist.
             users = expect(answers.Users, await session.call(ListUsers())).users
-    anyone_reads = [each.encode() for each in rights.get("anyone_reads", ())]  # Servers of 0.12.0 don't say.
+    anyone_reads = [each.encode() for each in rights["anyone_reads"]]
     return PrefixSettings(rule_set, quotas, users, anyone_reads=anyone_reads, sees_all=bool(rights["is_admin"]))

@@ -5,27 +5,23 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from json.encoder import encode_basestring
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from fileserver.client.arguments import DateOfAge, When, check_when, encode_any_name
 from fileserver.client.core.messages import expect, status_in
-from fileserver.client.errors import BadRequestError, UnsupportedError
-from fileserver.client.history.log import events_between, truncated_at
+from fileserver.client.errors import BadRequestError
 from fileserver.client.history.past import AnySession, cluster_date_us
 from fileserver.client.history.stale_dates import refuse_stale_date
-from fileserver.client.history.transactions import find_transaction_end
-from fileserver.model.answers import ChangePage, UndoPage
+from fileserver.model.answers import ChangePage
 from fileserver.model.events import EventKind
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, Name
-from fileserver.model.keeping.kept import BEGINNING, Instant
+from fileserver.model.keeping.kept import Instant
 from fileserver.model.keeping.undo import ListedChange
-from fileserver.model.names import path_of, up_to_slash
+from fileserver.model.names import path_of
 from fileserver.model.queries import GetStatus, ListChanges, PreviewUndo
 from fileserver.model.values import replace
 from fileserver.protocol.details import encode_date
 from fileserver.protocol.fields import EVENT_WORDS, NOBODY
-
-_NO_DATE: Final = "1970-01-01T00:00:00Z"
 
 
 class Mistake(NamedTuple):
@@ -90,14 +86,6 @@ async def listing_for(session: AnySession, mistake: Mistake) -> ListChanges:
 
 async def read_part(session: AnySession, query: ListChanges) -> Part:
     """Return the next part of a list. It can be empty without being the last. Raises ClientError."""
-    try:
-        return await request_part(session, query)
-    except UnsupportedError:
-        return await _from_previous_release(session, query)
-
-
-async def request_part(session: AnySession, query: ListChanges) -> Part:
-    """Like `read_part`, but raise UnsupportedError rather than return a list that lacks renames."""
     pages = [expect(ChangePage, page) for page in expect(list, await session.call(query))]
     scope = pages[-1].scope
     assert scope is not None, "the last page has it"
@@ -135,48 +123,3 @@ def describe_beginning(known_since: Instant) -> str:
         f"the log is complete only from version {version}{when} on: changes before version {version} have left the "
         "history, and no retention rule has kept all of them"
     )
-
-
-# Serving the previous release
-
-
-async def _from_previous_release(session: AnySession, query: ListChanges) -> Part:
-    """List what the history has. Ages are rounded down, so each change gets its earliest possible date."""
-    status = status_in(await session.call(GetStatus()))
-    now_us = int(datetime.fromisoformat(status.date or _NO_DATE).timestamp() * MICROSECONDS)
-    oldest = await truncated_at(session, query.name)
-    first, last = await _versions_of(session, query, status.version)
-    events = await events_between(session, query.name, first if oldest < first <= status.version else 0, 0)
-    changes = [
-        ListedChange(version, kind, name, size, -age_us // MICROSECONDS, client, now_us + age_us - MICROSECONDS)
-        for version, kind, name, size, _, age_us, client, _ in events
-        if first <= version <= last and query.by in (None, client) and (query.is_prefix or name == query.name)
-    ]
-    return Part(changes, Instant(oldest, 0) if first < oldest else BEGINNING, None)
-
-
-async def _versions_of(session: AnySession, query: ListChanges, latest: int) -> tuple[int, int]:
-    """Return the first and the last version of a list. The server knows its dates and transactions from an undo."""
-    subject = up_to_slash(query.name) if query.is_unfiltered else query.name
-
-    async def first_from(when: int, *, is_date: bool) -> int:
-        if not is_date and when > latest:
-            return when
-        undo = PreviewUndo(when, is_date, VERSION_MAX if is_date else 0, name=subject)
-        pages = [expect(UndoPage, page) for page in expect(list, await session.call(undo))]
-        scope = pages[-1].scope
-        assert scope is not None, "the last page has it"
-        reversals = [each for page in pages for each in page.reversals]
-        if not is_date:
-            return scope.first_version
-        return 0 if scope.unknown_prefixes else min((each.since for each in reversals), default=VERSION_MAX)
-
-    first = query.first
-    if query.since_is_date or query.since > max(first, 1):
-        first = max(first, await first_from(query.since, is_date=query.since_is_date))
-    last = query.until
-    if query.until_is_date:
-        last = await first_from(query.until + 1, is_date=True) - 1
-    elif last < latest:
-        last = await find_transaction_end(session, subject, last)
-    return first, min(last, query.last)

@@ -16,7 +16,7 @@ from itertools import pairwise, product, starmap
 from typing import Final, NamedTuple, TypeVar
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
-from fileserver.client.history.changes import request_part
+from fileserver.client.history.changes import read_part
 from fileserver.client.history.former_names import has_earlier_versions
 from fileserver.client.history.log import events_between, newest_events, truncated_at
 from fileserver.client.session import Session, rule_set_in, run, versions_in
@@ -97,7 +97,7 @@ def _renames_of(session: Session, subjects: Iterable[Name]) -> Iterator[Name]:
     for subject in subjects:
         query: ListChanges | None = ListChanges(name=subject)
         while query is not None:
-            changes, _, query = run(request_part(session, query))
+            changes, _, query = run(read_part(session, query))
             yield from (each.other_name for each in changes if each.other_name is not None)
 
 

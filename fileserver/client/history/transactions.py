@@ -53,7 +53,7 @@ async def find_transaction_end(session: AnySession, folder: Name, version: int) 
 async def find_reversal(session: AnySession, name: Name, version: int, *, is_strict: bool) -> Reversal | None:
     """Return how an undo of all later changes would return a file to a version; None if the server can't tell.
 
-    The previous release answers only a strict query, which gets no TTL.
+    A strict query gets no TTL.
     """
     with suppress(BadRequestError, DeniedError):
         first = await find_transaction_end(session, name, version) + 1

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fileserver.build import build_id
-from fileserver.model.versions import DIGESTS_EXCHANGED_SINCE
+from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.server.backend.differences import (
     REFUSAL_KIND,
     REPORT_KIND,
@@ -46,7 +46,8 @@ class DigestExchange:
         node.replica.on_milestone = self._record_milestone
         node.receivers[REPORT_KIND] = self._receive
         node.receivers[REFUSAL_KIND] = lambda sender, _message: self._differences.note_conflict(sender)
-        node.commit_guard.is_saving = lambda: node.replica.version.number >= DIGESTS_EXCHANGED_SINCE
+        # Until an older cluster has been upgraded, its release must still be able to read the clock's file.
+        node.commit_guard.is_saving = lambda: node.replica.version.number >= PREVIOUS_VERSION
 
     def status(self) -> list[Mapping[str, object]]:
         """Return the members that differed from this server when the two last had an index in common."""
@@ -73,7 +74,7 @@ class DigestExchange:
         conflict = self._node.commit_guard.conflict
         if conflict is not None and conflict.is_settled:
             self._differences.note_conflict(conflict.leader_id)
-            self._send(conflict.leader_id, ApplicationMessage(REFUSAL_KIND, ()))
+            self._node.send(conflict.leader_id, ApplicationMessage(REFUSAL_KIND, ()))
 
     def _send_report(self) -> None:
         report = self._report()
@@ -82,10 +83,6 @@ class DigestExchange:
         message = ApplicationMessage(REPORT_KIND, (report.encode(),))
         raft = self._node.raft
         for server_id in sorted(raft.configuration.members - {raft.server_id}):
-            self._send(server_id, message)
-
-    def _send(self, server_id: int, message: ApplicationMessage) -> None:
-        if (self._node.supported_version(server_id) or 0) >= DIGESTS_EXCHANGED_SINCE:
             self._node.send(server_id, message)
 
     def _receive(self, sender: int, message: ApplicationMessage) -> None:
@@ -99,8 +96,8 @@ class DigestExchange:
         return DigestReport(self._node.replica.cluster_id, self._build, dict(self._milestones) | self._current_point())
 
     def _current_point(self) -> dict[int, Digests]:
-        """Return the digests at the applied index, unless the state is between two indexes."""
+        """Return the digests at the applied index, unless that is in an older release's log or half applied."""
         replica = self._node.replica
-        if replica.version.number < DIGESTS_EXCHANGED_SINCE or replica.is_halfway or self._store.is_unloaded:
+        if replica.version.number < PREVIOUS_VERSION or replica.is_halfway or self._store.is_unloaded:
             return {}
         return {replica.applied_index: Digests(replica.history, bytes.fromhex(self._store.state_hash()))}

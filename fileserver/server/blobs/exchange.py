@@ -16,7 +16,6 @@ import attrs
 
 from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.content.blobs import BLOCK_BYTES, BlobId, BlobIds
-from fileserver.model.versions import BLOB_BUNDLES_SINCE
 from fileserver.server.blobs.fetch_queue import Fetch
 from fileserver.server.blobs.messages import REQUESTS, BlobBundle, BlobMessage, Kind
 from fileserver.server.blobs.progress import InflowWatch
@@ -237,9 +236,7 @@ class BlobExchange:
         node = self._node
         servers = filter(node.supported_version, self._servers_to_ask(_Search(Fetch(ids[0]))))
         server = next(servers, None)
-        if server is None or (node.supported_version(server) or 0) < BLOB_BUNDLES_SINCE:
-            return {}
-        if (server, ids) in self._requests or not node.send(server, BlobBundle(ids).encode()):
+        if server is None or (server, ids) in self._requests or not node.send(server, BlobBundle(ids).encode()):
             return {}
         request = self._open(server, ids, Kind.REQUEST, {0}, {})
         request.is_bundle = True

@@ -24,7 +24,6 @@ from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.health.status import RuleGrowth
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.names import path_of
-from fileserver.model.versions import SMALL_FILES_SEALED_SINCE
 from fileserver.server.resources.memory_use import BLOB_BYTES, ROW_BYTES
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SEALED_BYTES_MIN
 from fileserver.store.store import Store
@@ -158,8 +157,7 @@ class GrowthWatch:
         aged = dict(kept.rules.aged_out)
         usages = await self._own_usages(sorted(rules))
         # Small versions move to disk before they fill the memory.
-        seals_small = store.cluster_version >= SMALL_FILES_SEALED_SINCE and self._can_seal_small()
-        loose_bytes_max = SEALED_BYTES_MIN - 1 if seals_small else LOOSE_BYTES_MAX
+        loose_bytes_max = SEALED_BYTES_MIN - 1 if self._can_seal_small() else LOOSE_BYTES_MAX
         series = {}
         forecasts = []
         for prefix, (versions, content_bytes) in usages.items():

@@ -19,7 +19,7 @@ from fileserver.model.errors import Error
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.locks.lock_marks import lock_held
-from fileserver.model.versions import HELD_LOCKS_GUARDED_SINCE, PREVIOUS_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION
 from lab.simulation.checks import marks
 from lab.simulation.checks.file_state import NEVER_WAS, FileState
 from lab.simulation.checks.kept import Effect, KeptModel
@@ -245,7 +245,7 @@ class ModelState:
     def held_lock_error(self, name: bytes) -> Error | None:
         """Return the refusal for changing a file, if that is a lock which was held before the current proposal."""
         file = self.past[name][-1]
-        is_guarded = self.cluster_version >= HELD_LOCKS_GUARDED_SINCE and file.version < self.draft.first_version
+        is_guarded = file.version < self.draft.first_version
         return lock_held(name, file.version) if is_guarded and marks.is_held(name, file) else None
 
     def deadline(self, exptime: int) -> int:

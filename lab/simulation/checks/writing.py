@@ -14,7 +14,6 @@ from fileserver.model.errors import NOT_FOUND, TOO_LARGE, Error, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import SOURCE_ATTRIBUTE, Attributes, flags_of
 from fileserver.model.locks.lock_marks import LOCK_MARK
-from fileserver.model.versions import ACCESS_ALWAYS_KEPT_SINCE
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from lab.simulation.checks.file_state import COUNTER_RANGE, NEVER_WAS, FileState
 from lab.simulation.checks.marks import same_version
@@ -164,7 +163,7 @@ def _tagged(file: FileState, tags: str) -> FileState:
 
 def overwriting(model: ModelState, name: bytes, new: Attributes, *, is_replica: bool = False) -> Attributes:
     """Add the attributes that survive an overwrite. A standby's files get only those of their originals."""
-    is_exact = is_replica or model.draft.is_copy_step or model.cluster_version < ACCESS_ALWAYS_KEPT_SINCE
+    is_exact = is_replica or model.draft.is_copy_step
     if is_exact and not model.draft.keeps_access:
         return tuple(sorted(new))
     old = model.past[name][-1].attributes

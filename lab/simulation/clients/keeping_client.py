@@ -13,7 +13,6 @@ from fileserver.model.errors import Reason
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, lifecycle_checksum
-from fileserver.model.versions import CONDITIONAL_LIFECYCLES_SINCE
 from lab.replies import Reply
 from lab.simulation.checks.consistency import Listed
 from lab.simulation.checks.model import FilesModel
@@ -98,7 +97,7 @@ class KeepingClient(ScriptedClient):
         due = [] if self._is_mounted(name) else [by_date]
         rules = encode_lifecycle(rng.choice(([], [by_days], [by_days], [by_days, *due])))
         condition = b""
-        if self._model.cluster_version >= CONDITIONAL_LIFECYCLES_SINCE and soon_us % 2:
+        if soon_us % 2:
             condition = b" %d" % lifecycle_checksum(self._model.lifecycles.get(bucket, ()))
         return b"lifecycle %b %d%b\r\n%b" % (bucket, len(rules), condition, rules)
 

@@ -13,7 +13,6 @@ from fileserver.host.blob_format import encode_footer, file_name, footer_bytes, 
 from fileserver.model.content.blob_checksums import checksum_of
 from fileserver.model.content.blobs import Blob, BlobId, Extent
 from fileserver.model.content.contents import cut
-from fileserver.model.versions import BLOB_BUNDLES_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
 from fileserver.server.blobs.messages import AnyBlobMessage, BlobAhead, BlobBundle, BlobList, Kind, Step
@@ -210,7 +209,7 @@ class BlobFiles:
                 raise Violation(f"{who} says that it has stored {lacking}")
             return
         if isinstance(message, BlobBundle):
-            self._check_bundle(message, receiver._server)
+            self._check_bundle(message)
             return
         blob_id = message.blob_id
         if message.kind is Kind.GONE and self._server.cluster.blobs.is_needed(blob_id):
@@ -224,10 +223,8 @@ class BlobFiles:
         if file_name(blob_id) in self.names_at_start and self.has_good_copy(blob_id):
             raise Violation(f"server {self._server.server_id} fetches {blob_id}, which it has")
 
-    def _check_bundle(self, bundle: BlobBundle, receiver: Owner) -> None:
+    def _check_bundle(self, bundle: BlobBundle) -> None:
         if not bundle.contents:
-            if receiver.node.options.versions[-1].number < BLOB_BUNDLES_SINCE:
-                raise Violation(f"server {receiver.server_id} is asked for a bundle, which its release can't read")
             for blob_id in bundle.ids:
                 self._check_request(blob_id)
         for blob_id, content in zip(bundle.ids, bundle.contents, strict=False):

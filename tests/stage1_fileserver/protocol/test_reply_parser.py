@@ -228,7 +228,7 @@ def test_malformed_details(reply: bytes) -> None:
         parse([reply])
 
 
-def test_a_dump_of_an_older_server_may_keep_checking_after_its_last_file() -> None:
+def test_a_dump_may_keep_checking_after_its_last_file() -> None:
     head, empty = DumpHead(9, 1), FilePage([], 0)
     page = FilePage([(b"a", File(1, 0, 1, b"x"))], 0)
     reply = stream(Dump(skips_lost=True), head, empty, page, empty, empty)

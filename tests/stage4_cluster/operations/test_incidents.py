@@ -93,7 +93,7 @@ async def test_one_server_was_left_on_the_old_release(previous_release: Path, tm
             assert aged.fs(server, "health --wait 50s").count(f"an older release runs on server {REFILLED}.") == 1
         header, *rows = (line.split() for line in aged.fs(REFILLED, "status").splitlines()[:4])
         assert header[-3:] == ["release", "free_disk", "free_memory"]
-        assert [row[-3] for row in rows] == [__version__, __version__, "0.12.0"]
+        assert [row[-3] for row in rows] == [__version__, __version__, "0.13.0"]
         assert "-" not in rows[-1][-2:]
         await restart(aged, REFILLED)
         await until_all_is_well(aged)

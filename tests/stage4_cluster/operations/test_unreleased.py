@@ -57,11 +57,10 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, rel
 
 
 @needs_open_version
-@pytest.mark.parametrize("release", ["previous_release", "release_0_13"])
 @pytest.mark.parametrize(("variables", "expected"), [({}, RELEASED_VERSION), (OPT_IN, SUPPORTED_VERSION)])
-async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, request, release, variables, expected):
+async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, previous_release, variables, expected):
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = request.getfixturevalue(release)
+    cluster.checkout = previous_release
     await cluster.start()
     cluster.checkout = ROOT
     cluster.variables = variables

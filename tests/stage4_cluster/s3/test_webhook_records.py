@@ -17,7 +17,7 @@ from fileserver.model.commands import SetWebhook
 from fileserver.systemd import jobs, service
 from tests.support.clusters import program_command
 from tests.support.programs import invoke, one_line
-from tests.support.webhooks import CREATED, Command, Receiver, notifying, position_in, version_in, wait_for
+from tests.support.webhooks import CREATED, Command, Receiver, notifying, version_in, wait_for
 
 
 @pytest.fixture
@@ -184,18 +184,6 @@ def test_a_restored_cluster_or_a_standby_needs_a_position(cluster, client, recei
         assert notify(other, receiver, "--set-position", "0").returncode == 0
         start(other)
         assert receiver.until("b/waiting") == [(CREATED, "b/waiting")]
-
-
-@pytest.mark.usefixtures("unfinished_upgrade")
-def test_an_older_cluster_version_needs_a_state_file(receiver, tmp_path):
-    state = tmp_path / "state"
-    with testing.cluster() as cluster, Client(cluster.servers) as client:
-        assert client.status()["cluster_version"] == 10
-        assert "--state" in refusal_to_run(cluster, receiver, tmp_path / "log")
-        with notifying(state, cluster.servers, "b/", receiver.url) as command:
-            version = client.write("b/a", b"")
-            wait_for(lambda: position_in(state) == version)
-        assert "warning" not in command.output
 
 
 def test_parallel_delivery_fills_its_slots_and_passes_refused_files(cluster, client, receiver, start):

@@ -22,7 +22,6 @@ from fileserver import __version__
 from fileserver.client import Client, DeniedError
 from fileserver.host.process.programs import IMAGE_VARIABLE
 from tests.support.clusters import ROOT, program_command, program_environment, run_program
-from tests.support.operations.upgrades import AT_PREVIOUS_VERSION
 from tests.support.processes import Process
 
 pytestmark = pytest.mark.linux("namespaces")
@@ -277,28 +276,30 @@ def check_config(directory: Path, *options: str) -> tuple[int, bool]:
     return done.returncode, names_remedies(done.stderr)
 
 
-def upgrade(directory: Path, previous: Path) -> None:
-    """The server stays at the previous cluster version, as in an unfinished upgrade, so that it can go back."""
+def upgrade_with_open(directory: Path, older: Path) -> None:
     configure(directory, SERVER)
-    for _ in range(2):  # Having run this release once doesn't count after going back.
-        with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
-            client.write("a", "1")
-            assert check_config(directory) == (2, True)
+    with running(directory, 1, checkout=older), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+        client.write("a", "1")
         assert check_config(directory) == (2, True)
-        for _ in range(2):
-            done = subprocess.run(
-                command_for(directory, 1), env=program_environment(), capture_output=True, check=False
-            )
-            assert (done.returncode, names_remedies(done.stderr)) == (2, True), done.stderr
-            assert b"--open only once" in done.stderr
-        with running(directory, 1, "--open", prefix=AT_PREVIOUS_VERSION):
-            assert line_from(PUBLIC, WRITE).startswith(b"OK")
-            assert http_from(PUBLIC, "/files/a", PROXY_HEADERS[0]) == (200, b"x")
-            assert http_from(PUBLIC, "/status")[0] == 200
+    assert check_config(directory) == (2, True)
+    for _ in range(2):
+        done = subprocess.run(command_for(directory, 1), env=program_environment(), capture_output=True, check=False)
+        assert (done.returncode, names_remedies(done.stderr)) == (2, True), done.stderr
+        assert b"--open only once" in done.stderr
+    with running(directory, 1, "--open"):
+        assert line_from(PUBLIC, WRITE).startswith(b"OK")
+        assert http_from(PUBLIC, "/files/a", PROXY_HEADERS[0]) == (200, b"x")
+        assert http_from(PUBLIC, "/status")[0] == 200
     assert check_config(directory) == (0, False)
-    with running(directory, 1, prefix=AT_PREVIOUS_VERSION):
+    with running(directory, 1):
         assert names_remedies(line_from(PUBLIC, WRITE))
-    with running(directory, 1, checkout=previous), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+
+
+def upgrade_with_users(directory: Path, older: Path) -> None:
+    configure(directory, SERVER)
+    with running(directory, 1, checkout=older), Client(f"{SERVER}:8080", timeout_seconds=60) as client:
+        client.write("a", "1")
+        assert check_config(directory) == (2, True)
         assert check_config(directory, "--open") == check_config(directory, "--listen", "127.0.0.1") == (0, False)
         client.users.add("root", admin=[""])
         assert check_config(directory) == (0, False)
@@ -310,5 +311,6 @@ def upgrade(directory: Path, previous: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.in_every_sample
 @pytest.mark.usefixtures("released_only")
-def test_an_upgrade_stops_instead_of_locking_clients_out(tmp_path: Path, release_0_12: Path) -> None:
+@pytest.mark.parametrize("upgrade", [upgrade_with_open, upgrade_with_users])
+def test_an_upgrade_stops_instead_of_locking_clients_out(tmp_path: Path, release_0_12: Path, upgrade) -> None:
     in_own_network(upgrade, tmp_path, release_0_12)

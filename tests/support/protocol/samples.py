@@ -24,7 +24,7 @@ REQUESTS = {
     b"export": b"export other",
     b"may-write": b"may-write other 1",
     b"share": b"share other 60 http://localhost",
-    b"salvage-all": b"salvage-all 11",
+    b"salvage-all": b"salvage-all 12",
     b"backup-settings": b"backup-settings 10",
     b"versions": b"versions other",
     b"version": b"version other 5",

@@ -91,7 +91,7 @@ spec:
             - quintet-fs
             - notify
             {{- $identity | nindent 12 }}
-            {{- /* The cluster's own record wouldn't survive a new URL or filter, and needs cluster version 11. */}}
+            {{- /* The cluster's own record wouldn't survive a new URL or filter. */}}
             - --state=/var/lib/quintet/position
             {{- with .parallel }}
             - --parallel={{ . }}

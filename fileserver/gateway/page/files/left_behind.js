@@ -26,7 +26,7 @@ export async function confirmLeavingSettings(files, moves) {
     const found = await files.leftBehind(path, to);
     lost.push(...found.settings);
     if (found.settings.length > 0) losing.add(path);
-    added.push(...(found.added ?? [])); // During an upgrade, a server of the previous release may answer.
+    added.push(...found.added);
     isComplete &&= found.is_complete;
   }
   const parts = [];

@@ -17,7 +17,7 @@ from crc32c import crc32c
 
 from fileserver.host.blob_format import footer_bytes
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId
-from fileserver.model.versions import BLOB_BUNDLES_SINCE, BLOBS_SINCE
+from fileserver.model.versions import BLOBS_SINCE, PREVIOUS_VERSION
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.fetch_queue import FETCHERS, FetchQueue, FirstPeer
@@ -243,7 +243,7 @@ async def test_a_nearly_full_disk_takes_the_blobs_that_fit(nursery: trio.Nursery
     assert len(server.disk.names(server.directory.path)) == 3
 
 
-async def catching_up(nursery: trio.Nursery, count: int, version: int = BLOB_BUNDLES_SINCE) -> tuple[Server, Server]:
+async def catching_up(nursery: trio.Nursery, count: int) -> tuple[Server, Server]:
     """Return a leader with saved blobs, and a follower that knows them and has none."""
     leader, empty = Server(count), Server(0)
     await leader.save(nursery)
@@ -252,7 +252,7 @@ async def catching_up(nursery: trio.Nursery, count: int, version: int = BLOB_BUN
     empty.extents = [empty.store.sealer.table.open(extent.blob.id).whole() for extent in leader.extents]
     empty.store.sealer.next_number = leader.store.sealer.next_number
     empty.node.raft.server_id, empty.node.raft.configuration = 2, SimpleNamespace(members=(1, 2))
-    empty.node.supported_version, empty.node.read_barrier = lambda _server: version, ignore
+    empty.node.supported_version, empty.node.read_barrier = lambda _server: PREVIOUS_VERSION, ignore
     for task in empty.blobs.writer.run, empty.blobs.fetcher.run_bundles, *[empty.blobs.fetcher.run] * FETCHERS:
         nursery.start_soon(task)
     return leader, empty
@@ -280,13 +280,6 @@ async def test_a_blob_that_arrives_with_wrong_bytes_is_fetched_again(nursery: tr
     await empty.blobs.flush()
     assert empty.sent == {BUNDLE: 1, Kind.REQUEST: 1}
     assert len(empty.directory.ids()) == 3
-
-
-async def test_the_previous_release_is_asked_for_each_blob(nursery: trio.Nursery, autojump_clock) -> None:
-    _, empty = await catching_up(nursery, 20, BLOB_BUNDLES_SINCE - 1)
-    assert await empty.blobs.fetcher.fetch_all(extent.blob for extent in empty.extents)
-    await empty.blobs.flush()
-    assert (empty.sent, len(empty.directory.ids())) == ({Kind.REQUEST: 20}, 20)
 
 
 async def test_repairs_come_in_bundles(nursery: trio.Nursery, autojump_clock) -> None:

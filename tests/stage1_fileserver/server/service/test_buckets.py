@@ -202,7 +202,7 @@ def test_all_settings_together_are_bounded_and_fit_into_snapshots(root):
 
 def test_settings_are_in_backups(root):
     set_bucket(root, DOWNLOAD)
-    text = next(each.settings for each in parsed(ask(root, b"salvage-all 11")) if getattr(each, "settings", b""))
+    text = next(each.settings for each in parsed(ask(root, b"salvage-all 12")) if getattr(each, "settings", b""))
     assert parse_settings(text).rule_set.buckets == {b"b/": DOWNLOAD}
     new = Client(Server())
     ask(new, b"import backup 5")

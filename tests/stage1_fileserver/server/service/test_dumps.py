@@ -263,7 +263,7 @@ def test_a_dump_passes_many_newer_files_in_several_turns(client: Client) -> None
 @pytest.mark.parametrize("newer_files", [1, 3 * PAGE_ITEMS])
 def test_a_backup_ends_after_its_last_file_although_newer_files_follow(client: Client, newer_files: int) -> None:
     large = write_large(client.backend, b"a", 16)  # The dump waits for its reader after this file.
-    client.sends(b"salvage-all 11\r\n")
+    client.sends(b"salvage-all 12\r\n")
     client.server.complete_all()
     client.backend.apply(*[Write(b"new%d" % number, b"") for number in range(newer_files)])
     reply = b"".join(iter(lambda: send_next(client), b""))

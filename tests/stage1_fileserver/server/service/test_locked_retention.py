@@ -49,8 +49,8 @@ def test_released_programs_get_rules_but_no_backup_without_locks(root: Client) -
     assert len(parse_rule_lines(content_of(ask(root, b"rules"))).rules) == 2
     rules = parse_listed_lines(content_of(ask(root, b"rules-and-locks"))).rules
     assert [rule.protection for rule in rules] == [NO_RULE_PROTECTION, RuleProtection(is_locked=True)]
-    assert b"use release 0.11.0 or later" in ask(root, b"salvage-all 10")
-    assert b'"is_locked":true' in ask(root, b"salvage-all 11")
+    assert b"use release 0.13.0 or later" in ask(root, b"salvage-all 11")
+    assert b'"is_locked":true' in ask(root, b"salvage-all 12")
 
 
 def test_a_preview_counts_and_changes_nothing(anna: Client, root: Client) -> None:

@@ -396,8 +396,8 @@ def backup_user(root: Client, level: bytes = b"backup") -> Client:
 @pytest.mark.parametrize("level", [b"backup", b"backup-keys"])
 def test_a_backup_user_can_make_backups_and_nothing_else(root: Client, level: bytes) -> None:
     job = backup_user(root, level)
-    assert ask(job, b"salvage-all 11") == ask(root, b"salvage-all 11")
-    assert KEY not in ask(job, b"salvage-all 11")
+    assert ask(job, b"salvage-all 12") == ask(root, b"salvage-all 12")
+    assert KEY not in ask(job, b"salvage-all 12")
     before = root.backend.store.state_hash()
     others = REQUESTS | FILE_CHANGES | WITH_UPLOAD | WITH_RULES | FOR_MOUNTS | FOR_THE_GATEWAY | {b"stop": b"stop"}
     allowed = {b"salvage-all", b"note-backup", b"users", b"secrets", b"entry"}
@@ -409,7 +409,7 @@ def test_a_backup_user_can_make_backups_and_nothing_else(root: Client, level: by
 
 def test_the_hash_in_a_backup_is_no_token(root: Client) -> None:
     hashed = hash_token(b"salt", b"token-of-root")
-    assert hashed in ask(backup_user(root), b"salvage-all 11")
+    assert hashed in ask(backup_user(root), b"salvage-all 12")
     assert not root.backend.store.users.sign_in(b"root", hashed)
 
 
@@ -424,11 +424,11 @@ def test_the_settings_for_a_comparison_contain_no_secret(root: Client) -> None:
 def test_keys_need_their_own_permission(root: Client, events: list[tuple[str, dict[str, str]]]) -> None:
     job = backup_user(root)
     events.clear()
-    assert ask(job, b"salvage-all 11 1") == DENIED
-    assert KEY in ask(root, b"salvage-all 11 1")
+    assert ask(job, b"salvage-all 12 1") == DENIED
+    assert KEY in ask(root, b"salvage-all 12 1")
     assert ask(root, b"change-user job 11\r\nbackup-keys\r\n") == OK
-    assert KEY in ask(job, b"salvage-all 11 1")
-    assert KEY not in ask(job, b"salvage-all 11")
+    assert KEY in ask(job, b"salvage-all 12 1")
+    assert KEY not in ask(job, b"salvage-all 12")
     assert ask(job, b"note-backup") == OK
     assert [(event, details["user"]) for event, details in events] == [
         ("denied", "job"),
@@ -445,7 +445,7 @@ def test_the_admin_of_a_folder_neither_makes_nor_takes_over_a_backup_user(root: 
     assert ask(root, user(b"add-user", b"boss", b"admin conf/", b"read")) == OK
     boss = signed_in(root.server, b"boss")
     assert ask(boss, user(b"add-user", b"eve", b"backup")) == ask(boss, user(b"change-user", b"job")) == DENIED
-    assert ask(boss, b"salvage-all 11") == ask(boss, b"note-backup") == DENIED
+    assert ask(boss, b"salvage-all 12") == ask(boss, b"note-backup") == DENIED
     assert ask(root, user(b"add-user", b"eve", b"backup conf/")).startswith(b"ERR_CMD_ERR these aren't the settings")
 
 
@@ -497,11 +497,11 @@ def test_slow_dumps_of_a_folder_do_not_prevent_a_backup(root: Client) -> None:
     for _ in range(DUMPS_MAX):
         begin_long_dump(signed_in(root.server, b"anna"), b"dump conf/")
     assert ask(root, b"dump").startswith(b"ERR_BUSY")
-    assert ask(root, b"salvage-all 11").endswith(b"END\r\n")
+    assert ask(root, b"salvage-all 12").endswith(b"END\r\n")
 
 
 @pytest.mark.usefixtures("many_files")
-@pytest.mark.parametrize(("permission", "dump"), [(b"read conf/", b"dump"), (b"backup", b"salvage-all 11")])
+@pytest.mark.parametrize(("permission", "dump"), [(b"read conf/", b"dump"), (b"backup", b"salvage-all 12")])
 @pytest.mark.parametrize("change", ["removed", "restricted", "extended"])
 def test_a_dump_ends_with_its_permission(root: Client, permission: bytes, dump: bytes, change: str) -> None:
     assert ask(root, user(b"add-user", b"eve", permission)) == OK

@@ -13,7 +13,6 @@ from typing import Final
 from xml.etree.ElementTree import Element
 
 from fileserver.client.errors import VersionError
-from fileserver.client.session import status_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
@@ -30,8 +29,7 @@ from fileserver.model.keeping.lifecycle import (
     encode_lifecycle,
     lifecycle_checksum,
 )
-from fileserver.model.queries import GetStatus, MayWrite
-from fileserver.model.versions import CONDITIONAL_LIFECYCLES_SINCE
+from fileserver.model.queries import MayWrite
 
 _ROOT: Final = "LifecycleConfiguration"
 _ABOVE: Final = "ObjectSizeGreaterThan"
@@ -129,12 +127,9 @@ async def set_expiry(call: S3Call, days: int, if_etag: str | None) -> None:
 
 async def _replace(call: S3Call, old: Sequence[LifecycleRule], new: Sequence[LifecycleRule]) -> None:
     """Set a bucket's rules if it still has the old ones. Raises S3Error."""
-    upstream = call.sender.upstream
-    command = SetLifecycle(call.target.marker, encode_lifecycle(new))
-    if status_in(await upstream.call(GetStatus())).cluster_version >= CONDITIONAL_LIFECYCLES_SINCE:
-        command = ReplaceLifecycle(command.name, command.content, lifecycle_checksum(old))
+    command = ReplaceLifecycle(call.target.marker, encode_lifecycle(new), lifecycle_checksum(old))
     try:
-        await upstream.change(command)
+        await call.sender.upstream.change(command)
     except VersionError:
         raise S3Error("PreconditionFailed", _CHANGED_MEANWHILE) from None
 
