@@ -5,6 +5,7 @@ servers fails, often including the leader, and a client overwrites the files aga
 space, but it creates more blobs than any disk ever had room for at once.
 
 * The majority refuses no write.
+* If another server stalls for a while too, a deleted file stays in the history.
 * Once the failures have ended, every server catches up and has all content.
 
 Memory and disks are scaled down, and the trial reports them to the servers in place of the operating system.
@@ -25,6 +26,7 @@ from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.resources import headroom
 from fileserver.server.resources.memory_use import resident_bytes
 from fileserver.server.resources.memory_watch import leaving_bytes
+from lab.replies import Reply
 from lab.simulation import full_disks
 from lab.simulation.checks.requests import Violation
 from lab.simulation.cluster.server import SimulatedServer
@@ -34,6 +36,7 @@ from lab.simulation.trial_client import PATIENCE_US, SECOND_US, TrialClient
 
 FILES: Final = 400
 FILE_BYTES: Final = 4096
+LARGE_BYTES: Final = 150_000
 PIPELINED_WRITES: Final = 10
 THINK_US: Final = 150_000
 ROUNDS: Final = 3
@@ -67,7 +70,7 @@ def options_for(seed: int, *, released_only: bool) -> RunOptions:
     return attrs.evolve(
         full_disks.options_for(seed, released_only=released_only),
         servers=rng.choice((3, 3, 5)),
-        history_bytes=100_000,
+        history_bytes=2 * LARGE_BYTES,
         history_changes=20,
         blobs=BlobOptions(memory_bytes=MEMORY_BYTES // 2, unsaved_bytes_max=MEMORY_BYTES // 16),
     )
@@ -102,6 +105,7 @@ class _Trial:
         self._client.wait(lambda: all(each.node.has_caught_up_once for each in self._servers), "no leader is elected")
         self._write_all()
         self._fail()
+        self._stall_another_server()
         for _ in range(ROUNDS):
             self._write_all()
         self._heal()
@@ -154,15 +158,33 @@ class _Trial:
             case _Failure.FULL_DISK_AND_MEMORY:
                 server.disk.space_bytes = 1
 
+    def _stall_another_server(self) -> None:
+        server, stalling = self._rng.sample([each for each in self._servers if self._is_healthy(each)], 2)
+        content = self._rng.randbytes(LARGE_BYTES)
+        written = self._change(server, b"write large %d\r\n%b\r\n" % (LARGE_BYTES, content))
+        self._client.pause(SECOND_US)
+        self._change(server, b"delete large\r\n")
+        stalling.pause(STALE_REPORT_US)
+        self._client.pause(STALE_REPORT_US + full_disks.RECLAIMING_US)
+        (reply,) = self._client.ask(server, b"read large %b\r\n" % written.fields[0])
+        if reply.content != content:
+            raise Violation(f"a deleted file gets {reply.line!r} after a stall, with {self._describe()}")
+
+    def _change(self, server: SimulatedServer, *requests: bytes) -> Reply:
+        """Pipeline changes that must all succeed, and return the last reply."""
+        replies = self._client.ask(server, *requests)
+        for reply in replies:
+            if reply.word != b"OK":
+                raise Violation(f"server {server.server_id} answers {reply.line!r}, with {self._describe()}")
+        return replies[-1]
+
     def _write_all(self) -> None:
         for first in range(0, FILES, PIPELINED_WRITES):
             names = (b"docs/%d" % number for number in range(first, first + PIPELINED_WRITES))
             files = {name: self._rng.randbytes(FILE_BYTES) for name in names}
             writes = [b"write %b %d\r\n%b\r\n" % (name, FILE_BYTES, content) for name, content in files.items()]
             server = self._rng.choice([server for server in self._servers if self._is_healthy(server)])
-            for reply in self._client.ask(server, *writes):
-                if reply.word != b"OK":
-                    raise Violation(f"server {server.server_id} answers {reply.line!r}, with {self._describe()}")
+            self._change(server, *writes)
             self._contents |= files
             self._client.pause(THINK_US)
             self._exhaust_memory_of_full_servers()

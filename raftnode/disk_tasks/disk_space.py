@@ -36,8 +36,8 @@ HAND_OVER_US = 5_000_000
 """How often a leader with a full disk tries to hand over, at most."""
 PAUSE_US_MAX = 60_000_000
 """How long deletes wait for a snapshot to free the log's space. After that, they are refused."""
-MEMORY_REPORT_US = 5_000_000
-"""How long a silent server's lack of memory still counts. Such a server often stalls, but it may also hang for good."""
+SILENCE_US_MAX = 5_000_000
+"""How long a silent server still counts as running, with its last flags. That outlasts a stall or a quick restart."""
 
 
 class _Flags(enum.IntFlag):
@@ -65,12 +65,14 @@ class _Flags(enum.IntFlag):
     """The sender's memory is nearly full, but suffices for bringing data back."""
     TAKES_RECOVERY = 1024
     """The sender leads and refuses growth, but all servers have memory for bringing data back."""
+    AWAITS_MEMBERS = 2048
+    """The sender leads and refuses changes, but a majority would have room if all members were running."""
 
 
 _KNOWN_FLAGS = ~_Flags(0)
 """Later versions may send further flags, which are ignored."""
 _NO_REFUSAL = _Flags(0)
-_REFUSAL_FLAGS = _Flags.REFUSES_CHANGES | _Flags.TAKES_DELETES | _Flags.REFUSES_ENLARGING
+_REFUSAL_FLAGS = _Flags.REFUSES_CHANGES | _Flags.TAKES_DELETES | _Flags.REFUSES_ENLARGING | _Flags.AWAITS_MEMBERS
 
 
 @attrs.define(eq=False)
@@ -199,6 +201,11 @@ class DiskSpace:
         return _Flags.REFUSES_CHANGES in self._refusal()
 
     @property
+    def are_most_disks_full(self) -> bool:
+        """Whether only freeing space can end a refusal. Otherwise a member's return does, which destroys nothing."""
+        return self.refuses_changes and _Flags.AWAITS_MEMBERS not in self._refusal()
+
+    @property
     def pauses_changes(self) -> bool:
         """Whether new changes have to wait until a snapshot has freed the log's space."""
         since_us = self._paused_since_us if self.refuses_changes else None
@@ -228,6 +235,9 @@ class DiskSpace:
         if not self._is_short():
             return _NO_REFUSAL
         refusal = _Flags.REFUSES_CHANGES
+        configuration = self._raft.configuration
+        if configuration.is_quorum(configuration.electors - self._full_servers()):
+            refusal |= _Flags.AWAITS_MEMBERS
         if self._has_room_for_deletes():
             refusal |= _Flags.TAKES_DELETES
         if self.shortage() >= Shortage.ALLOWANCE or self._depends_on(self._saying(_Flags.NO_ALLOWANCE)):
@@ -239,9 +249,21 @@ class DiskSpace:
 
     def _depends_on(self, servers: Set[int]) -> bool:
         """Return whether the leader can't commit without some of these servers, because too few others are running."""
+        running = self._running()
+        return bool(running & servers) and not self._raft.configuration.is_quorum(running - servers)
+
+    def _running(self) -> set[int]:
+        """Return the leader, and the servers that have recently answered it. Only the leader knows them."""
         raft = self._raft
-        running = {raft.server_id, *raft.answering}
-        return bool(running & servers) and not raft.configuration.is_quorum(running - servers)
+        oldest_us = raft.now_us - SILENCE_US_MAX
+        answering = {server for server, progress in raft.progress.items() if progress.last_contact_us >= oldest_us}
+        return answering | {raft.server_id}
+
+    def _full_servers(self) -> set[int]:
+        full = self._saying(_Flags.DISK_FULL)
+        if self.is_full:
+            full.add(self._raft.server_id)
+        return full
 
     def _has_room_for_deletes(self) -> bool:
         exhausted = self._saying(_Flags.DISK_FULL) - self._saying(_Flags.ROOM_FOR_DELETES)
@@ -266,11 +288,7 @@ class DiskSpace:
         return leader is not None and _Flags.REFUSES_GROWTH in self._flags_of.get(leader, _Flags(0))
 
     def _short_of_memory(self) -> set[int]:
-        """Return the servers that have recently said that their memory is nearly full. Only the leader knows that."""
-        raft = self._raft
-        oldest_us = raft.now_us - MEMORY_REPORT_US
-        recent = {server for server, progress in raft.progress.items() if progress.last_contact_us >= oldest_us}
-        return self._saying(_Flags.MEMORY_FULL) & recent
+        return self._saying(_Flags.MEMORY_FULL) & self._running()
 
     @property
     def others_take_recovery(self) -> bool:
@@ -320,9 +338,7 @@ class DiskSpace:
 
     def _is_short(self) -> bool:
         """Return whether the leader has to refuse changes, because no majority is running and has room."""
-        full = self._saying(_Flags.DISK_FULL)
-        if self.is_full:
-            full.add(self._raft.server_id)
+        full = self._full_servers()
         if self._last_refusal:  # A new leader doesn't know yet whether the other followers have room.
             full.update(server for server, progress in self._raft.progress.items() if not progress.match_index)
         return bool(full) and self._depends_on(full)

@@ -94,10 +94,10 @@ class Reclaimer:
         return self._store.version
 
     def _is_needed(self) -> bool:
-        """Return whether this full disk blocks changes, or whether deleted content has kept an upload out."""
+        """Return whether this disk and most others are full, or whether deleted content has kept an upload out."""
         disk_space = self._node.disk_space
         has_refused_content, disk_space.has_refused_content = disk_space.has_refused_content, False
-        return disk_space.refuses_changes if disk_space.is_full else has_refused_content
+        return disk_space.are_most_disks_full if disk_space.is_full else has_refused_content
 
     def _may_have_deleted(self, version: int) -> bool:
         """Return whether a change has removed a file, or isn't in the history."""

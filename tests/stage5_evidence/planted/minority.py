@@ -48,7 +48,7 @@ class HungMemberStillLacksMemory(_FailingMinority):
 
     def patched(self) -> AbstractContextManager[object]:
         """Trust its last message for ever."""
-        return patch.object(disk_space, "MEMORY_REPORT_US", 1 << 60)
+        return patch.object(disk_space, "SILENCE_US_MAX", 1 << 60)
 
 
 class FullMemberLacksMemoryForAll(_FailingMinority):
@@ -59,3 +59,13 @@ class FullMemberLacksMemoryForAll(_FailingMinority):
     def patched(self) -> AbstractContextManager[object]:
         """Let it report its memory."""
         return patch.object(DiskSpace, "may_fall_behind", new=False)
+
+
+class HistoryDroppedDuringAStall(_FailingMinority):
+    """One disk is full and another server stalls, so the history forgets a deleted file to make room."""
+
+    first_seed = 26
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Reclaim space during any refusal."""
+        return patch.object(DiskSpace, "are_most_disks_full", DiskSpace.refuses_changes)
