@@ -4,7 +4,8 @@
     200 while the event loop works.
 ``/readyz``, ``/health``
     200 while this server can serve, else 503, for load balancers. It can serve when it knows a leader, has caught up
-    with the log once since it started, and nothing has failed. With full disks or memory the status is still 200: reads
+    with the log once since it started, and nothing has failed. A full disk gives 503 while the others accept
+    changes, since this server refuses uploads. If the whole cluster lacks space or memory, the status is 200: reads
     work, and no other server would accept changes either. The text then says so instead of ``ok``. After that
     line, ``/health`` has one for each of the server's problems (:mod:`fileserver.model.health.problems`).
 ``/status``
@@ -89,7 +90,7 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
         return text_response(HTTPStatus.OK, metrics(), {"Content-Type": METRICS_TYPE})
     now = ServerStatus.parse(public_part(status()))
     if path != b"/status":
-        trouble = why_unhealthy(now)
+        trouble = _why_unready(now)
         code = HTTPStatus.OK if trouble is None else HTTPStatus.SERVICE_UNAVAILABLE
         lines = [trouble or _readiness(now, gateway_trouble)]
         if path == b"/health":
@@ -136,7 +137,7 @@ def is_minio_probe(method: str, raw_path: bytes, raw_query: bytes, headers: Mapp
 def respond_as_minio(raw_path: bytes, raw_query: bytes, status: ServerStatus, *, is_public: bool = False) -> Response:
     """Return the response to a request that `is_minio_probe`. ``is_public`` says that it may be from the internet."""
     headers = {"Cache-Control": "no-store"}
-    trouble = why_unhealthy(status)
+    trouble = _why_unready(status)
     if trouble and raw_path != MINIO_LIVE:
         return text_response(HTTPStatus.SERVICE_UNAVAILABLE, f"{trouble}\n", headers)
     if b"/cluster" in raw_path and b"maintenance=true" in raw_query.split(b"&"):
@@ -153,6 +154,14 @@ def respond_as_minio(raw_path: bytes, raw_query: bytes, status: ServerStatus, *,
             why = f"without this server, only {len(others)} of {len(voters)} voters would be left\n"
             return text_response(HTTPStatus.PRECONDITION_FAILED, why, headers)
     return text_response(HTTPStatus.OK, "", headers)
+
+
+def _why_unready(status: ServerStatus) -> str | None:
+    """Return why a load balancer should prefer the other servers."""
+    trouble = why_unhealthy(status)
+    if trouble is None and status.disk_full and not status.read_only:
+        return "this server's disk is full, so only the others accept uploads"
+    return trouble
 
 
 def why_unhealthy(status: ServerStatus) -> str | None:

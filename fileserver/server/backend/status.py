@@ -90,7 +90,7 @@ def status_of(
         read_only=node.refuses_changes,
         refuses_deletes=node.disk_space.refuses_deletes,
         allowance_used_up=node.refuses_changes and node.disk_space.allowance_left_bytes <= 0,
-        memory_full=memory.refusal is not None,
+        memory_full=memory.refusal is not None and not node.disk_space.may_fall_behind,
         failure=failure,
         users=len(store.users.by_name),
         # A server that has just joined has never had users.

@@ -83,6 +83,12 @@ def test_health_mentions_full_disks_but_stays_ok() -> None:
     assert respond(b"GET", b"/health", lambda: STATUS | {"read_only": False}, no_metrics).body == b"ok\n"
 
 
+@pytest.mark.parametrize(("is_read_only", "expected"), [(False, 503), (True, 200)])
+def test_a_full_server_is_ready_only_if_no_other_accepts_uploads(is_read_only: bool, expected: int) -> None:
+    status = STATUS | {"disk_full": True, "read_only": is_read_only}
+    assert respond(b"GET", b"/readyz", lambda: status, no_metrics).status == expected
+
+
 def test_health_mentions_full_memory_but_stays_ok() -> None:
     response = respond(b"GET", b"/health", lambda: STATUS | {"memory_full": True}, no_metrics)
     assert (response.status, response.body[:12]) == (200, b"memory is ne")
