@@ -166,7 +166,7 @@ def _received(download: Download) -> Iterator[Item]:
             path = path_of(name).decode(errors="replace")
             why += f" while sending {path}"
         # A server also closes the connection if it can't read some content. That is rare, and `health` reports it.
-        advice = "The server may have been restarted: try again, and run bin/fs health if that fails too"
+        advice = "The server may have been restarted: try again, and run quintet-fs health if that fails too"
         raise Interrupted(f"{why}. {advice}") from error
 
 

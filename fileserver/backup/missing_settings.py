@@ -43,8 +43,8 @@ _SKIPPED_FIELDS: Final[dict[type, str]] = {
 }
 """The fields that a function below compares by their meaning, or that only record a cluster's own history."""
 _ADVICE: Final = {
-    "members_restricted": "run bin/fs members restrict in the standby",
-    "requests_per_second": "set that with bin/fs users in the standby",
+    "members_restricted": "run quintet-fs members restrict in the standby",
+    "requests_per_second": "set that with quintet-fs users in the standby",
 }
 """By the name of a field. Others get general advice."""
 
@@ -128,10 +128,10 @@ def _retention(ours: Sequence[KeepRule], theirs: Sequence[KeepRule], copied: Nam
         shown = _shown(prefix)
         covering = [in_force[prefix[:end]] for end in range(len(prefix) + 1) if prefix[:end] in in_force]
         if rule.state is RuleState.KEEPING and not covering:
-            yield f"the retention rule or versioning of {shown}: run bin/fs keep in the standby"
+            yield f"the retention rule or versioning of {shown}: run quintet-fs keep in the standby"
         is_locked_there = any(each.protection.is_locked_for(prefix) for each in covering)
         if rule.protection.is_locked_for(prefix) and not is_locked_there:
-            yield f"the locked retention of {shown}: run bin/fs keep --lock in the standby"
+            yield f"the locked retention of {shown}: run quintet-fs keep --lock in the standby"
         if rule.protection.has_object_lock:
             if _object_lock_of(rule) not in map(_object_lock_of, covering):
                 yield f"the Object Lock configuration of {shown}: {_THROUGH_S3}"
@@ -165,14 +165,16 @@ def _buckets(ours: RuleSet, theirs: RuleSet, prefix: Name) -> Iterator[str]:
 
 def _quotas(ours: Sequence[Quota], theirs: Sequence[Quota], prefix: Name) -> list[str]:
     missing = {quota.prefix for quota in ours} - {quota.prefix for quota in theirs}
-    advice = "run bin/fs quota in the standby, with a higher limit, since a full quota there blocks the copy"
+    advice = "run quintet-fs quota in the standby, with a higher limit, since a full quota there blocks the copy"
     return [f"the quota of {_shown(each)}: {advice}" for each in sorted(missing) if _overlaps(each, prefix)]
 
 
 def _domains(ours: Sequence[Domain], theirs: Sequence[Domain]) -> Iterator[str]:
     for domain in ours:
         if domain not in theirs:
-            advice = f"run bin/fs domain {domain.name} CERT_FILE KEY_FILE in the standby, now and after each renewal"
+            advice = (
+                f"run quintet-fs domain {domain.name} CERT_FILE KEY_FILE in the standby, now and after each renewal"
+            )
             yield f"a valid certificate for the public name {domain.name}: {advice}"
 
 
@@ -192,7 +194,7 @@ def _users(source: VisibleSettings, target: VisibleSettings, prefix: Name) -> li
         ("the S3 keys of these users", keyless, "users key"),
     )
     return [
-        f"{what}: {_listed(names)}; add those that your applications need with bin/fs {command} in the standby"
+        f"{what}: {_listed(names)}; add those that your applications need with quintet-fs {command} in the standby"
         for what, names, command in findings
         if names
     ]

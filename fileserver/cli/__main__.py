@@ -19,7 +19,7 @@ from importlib import import_module
 from typing import Final, NoReturn
 
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
+from fileserver.host.process.programs import as_typed, installed_name
 from fileserver.lazy import lasting_objects
 from fileserver.platforms import support
 
@@ -36,7 +36,7 @@ def main() -> None:
     """Run the program that the first argument names."""
     name = sys.argv.pop(1) if len(sys.argv) > 1 else ""
     if name in PROGRAMS:
-        run(name, as_typed(f"bin/{name}"))
+        run(name, as_typed(installed_name(name)))
     elif name in {"-h", "--help"}:
         print(_usage())
     else:

@@ -83,7 +83,7 @@ class Program(click.Command):
         try:
             yield
         except click.ClickException as error:
-            lines = (one_line(line, sys.stderr) for line in error.message.split("\n"))
+            lines = (one_line(advice_as_typed(line), sys.stderr) for line in error.message.split("\n"))
             error.message = "\n".join(lines)  # type: ignore[misc]  # final for subclasses
             raise
         except BrokenPipeError:
@@ -158,6 +158,11 @@ def warn(message: str) -> None:
         click.echo(_journal_priority() + one_line(advice_as_typed(message), sys.stderr), err=True)
     except OSError:  # The exiting interpreter would try to write it again, and change the exit status.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
+
+
+def advise(message: str, *, err: bool = False) -> None:
+    """Print a message that recommends a command, on standard output unless ``err`` is set."""
+    click.echo(advice_as_typed(message), err=err)
 
 
 def _journal_priority() -> str:

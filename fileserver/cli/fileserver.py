@@ -51,7 +51,6 @@ from fileserver.host.ports import binding
 from fileserver.host.ports.perimeter import OPEN_VARIABLE
 from fileserver.host.process import collector, heap, shutdown
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer, reachable_at
 from fileserver.local_cluster.registry import remember_server
@@ -263,7 +262,7 @@ def refuse_standalone(config: ClusterConfig, config_file: Path) -> None:
     """Exit if the volume of ``standalone`` is about to be served like that of a cluster's member."""
     if config.cluster == STANDALONE_CLUSTER_NAME:
         # Here it would listen on all interfaces without TLS, and ignore its variables.
-        command = f"{as_typed('bin/fileserver')} --dir {shlex.quote(str(config_file.parent))} standalone"
+        command = f"quintet-fileserver --dir {shlex.quote(str(config_file.parent))} standalone"
         fail(f"{config_file} belongs to a standalone server: start it with {command}")
 
 

@@ -9,12 +9,11 @@ from typing import Final
 
 import click
 
-from fileserver.cli.common import explain, fail
+from fileserver.cli.common import advise, explain, fail
 from fileserver.cli.fileserver_check_config import why_unusable
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of
 from fileserver.cli.terminal import visible
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.server.directory import data_loss
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
@@ -56,7 +55,7 @@ def check(argument: Path | None, option: Path | None) -> None:
         try:
             contents = check_directory(directory)
         except DirectoryInUse as error:
-            fail(f"{error}: stop it first, or compare running servers with {as_typed('bin/fs verify')}")
+            fail(f"{error}: stop it first, or compare running servers with quintet-fs verify")
         except (StorageError, OSError) as error:
             is_damaged = True
             why = explain(error) if isinstance(error, OSError) else str(error)
@@ -110,7 +109,7 @@ def _describe(directory: Path, contents: DirectoryContents) -> None:
         if damage.is_in_log:
             print("    The log still has this content: remove the damaged file, and the server writes it again.")
     if not all(damage.is_in_log for damage in contents.damaged_content):
-        print(f"  {CONTENT_ADVICE.format(verify=as_typed('bin/fs verify'))}")
+        advise(f"  {CONTENT_ADVICE.format(verify='quintet-fs verify')}")
     for error in (*contents.harmless_damage, *contents.damaged_state):
         print(f"  {error}\n  The server doesn't need it, and replaces it: just start the server.")
     if contents.torn is not None:

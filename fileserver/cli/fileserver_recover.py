@@ -15,7 +15,7 @@ from typing import Final
 
 import click
 
-from fileserver.cli.common import config_option, explain, fail
+from fileserver.cli.common import advise, config_option, explain, fail
 from fileserver.cli.fs_commands.confirmation import YES, confirm_loss
 from fileserver.cli.fs_commands.first_run import accepts
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
@@ -24,7 +24,6 @@ from fileserver.client import Client, ClientError
 from fileserver.client.access.authority import unverified_context
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import tls_of
 from fileserver.model.health.problems import named
@@ -57,11 +56,11 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
 
     This is the last resort if a majority of the servers is permanently lost. It keeps this server's copy of all files.
     Changes that the server hadn't received are lost, even if they were acknowledged to clients. If several servers
-    survive, use the most up-to-date one: bin/fileserver check shows the last entry of each.
+    survive, use the most up-to-date one: quintet-fileserver check shows the last entry of each.
 
     It also lets a single server whose log or snapshot is damaged continue with the data that is left.
 
-    Then start the server, and add others with bin/fs members add. They have to start with empty directories.
+    Then start the server, and add others with quintet-fs members add. They have to start with empty directories.
 
     The command refuses to run while the cluster has a leader, even if DIR is only a copy.
 
@@ -70,7 +69,7 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
     """
     directories = directories_of(argument, option)
     if len(directories) > 1:
-        how = as_typed("bin/fileserver check shows which one knows most")
+        how = "quintet-fileserver check shows which one knows most"
         fail(f"{directories[0].parent} has the files of {len(directories)} servers: name one of them; {how}")
     (directory,) = directories
     try:
@@ -114,8 +113,8 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
     print(f"server {server} is a cluster of its own now; files: {new.files}, next version {new.version + 1}")
     lost = {path for damage in contents.damaged_content if not damage.is_in_log for path in damage.paths}
     if lost:
-        check = shlex.join([as_typed("bin/fileserver"), "check", str(directory)])
-        print(
+        check = shlex.join(["quintet-fileserver", "check", str(directory)])
+        advise(
             f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
             f"{check} names from another server's content/ before you erase it"
         )
@@ -131,11 +130,11 @@ def _say_what_follows(directory: Path, contents: DirectoryContents) -> None:
     server = contents.server_id
     parent = directory.absolute().parent
     if probes.exists(parent / AUTHORITY_KEY_NAME):
-        print(f"start it as before, or with {as_typed('bin/fileserver')} --dir {shlex.quote(str(parent))}")
-        print(f"move the whole directory away on every other machine, and use {as_typed('bin/fileserver join')} there")
+        advise(f"start it as before, or with quintet-fileserver --dir {shlex.quote(str(parent))}")
+        advise("move the whole directory away on every other machine, and use quintet-fileserver join there")
         return
-    start = as_typed(f"bin/fileserver --config cluster.json --id {server} --dir {shlex.quote(str(directory))}")
-    print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
+    start = f"quintet-fileserver --config cluster.json --id {server} --dir {shlex.quote(str(directory))}"
+    advise(f"start it with {start}\nand add others with quintet-fs members add")
     print("these have to start with empty directories")
     print('set "new_cluster": false in every cluster.json, so that no empty server starts another cluster')
     old = [str(path) for path in servers_in(parent) if path != directory.absolute()]

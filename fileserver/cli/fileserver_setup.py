@@ -18,7 +18,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail, warn
+from fileserver.cli.common import PathOption, advise, ended_as_by_interrupt, explain, fail, warn
 from fileserver.cli.outcome import CHANGED_JSON, Outcome, reporting
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
@@ -33,7 +33,6 @@ from fileserver.config.cluster import (
     CERTIFICATE_LIFETIME_SECONDS_MIN,
 )
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import (
     DEFAULT_DIRECTORY_VARIABLE,
     DIRECTORY_VARIABLE,
@@ -147,7 +146,7 @@ def init(
     directory is already prepared, nothing changes.
 
     The new cluster's members are restricted: only the operator can create further join tokens, with
-    sudo bin/fs members invite on a server's machine.
+    sudo quintet-fs members invite on a server's machine.
     """
     from fileserver.setup import addresses, founding, small_machines  # noqa: PLC0415
 
@@ -177,7 +176,7 @@ def init(
         login = (
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
         )
-        print(f"on your own machine: {as_typed('bin/fs login')} {login}")
+        advise(f"on your own machine: quintet-fs login {login}")
         _print_addresses(config, founding.ADMIN_NAME)
 
 
@@ -217,7 +216,7 @@ def join(
     as_json: bool,
     replaces: int | None,
 ) -> None:
-    """Prepare an additional server, using a join token from init or bin/fs members invite.
+    """Prepare an additional server, using a join token from init or quintet-fs members invite.
 
     It asks for the token. In a script, use --token-file, because other users of this machine can see a TOKEN argument.
 
@@ -268,7 +267,7 @@ def _starter(directory: Path, listen: str | None, outcome: Outcome, *, as_servic
     options = ["--dir", str(directory)]
     if listen:
         options += ["--listen", listen]
-    return partial(print, f"start the server with: {as_typed('bin/fileserver')} {shlex.join(options)}")
+    return partial(advise, f"start the server with: quintet-fileserver {shlex.join(options)}")
 
 
 @contextmanager
@@ -327,7 +326,7 @@ def _check_admin_token(config: ClusterConfig, file: str) -> None:
     (server,) = config.servers
     auth = ADMIN_NAME, _admin_token(file)
     tls = config.tls_files("client", server.server_id)
-    command = as_typed(f"bin/fs --user operator users token {ADMIN_NAME} --from {shlex.quote(file)}")
+    command = f"quintet-fs --user operator users token {ADMIN_NAME} --from {shlex.quote(file)}"
     ignored = f"--admin-token-file sets the token only in a new cluster; to change it, run {command}"
     try:
         with Client([server.client], timeout_seconds=_SIGN_IN_SECONDS, tls=tls, auth=auth) as client:
@@ -378,7 +377,7 @@ def _join_token(words: tuple[str, ...], file: str | None) -> JoinToken:
             raise ValueError("the join token is empty")
         return JoinToken.parse(text)
     except ValueError as error:
-        advice = "copy the one that init printed, or get a new one with bin/fs members invite"
+        advice = "copy the one that init printed, or get a new one with quintet-fs members invite"
         raise SetupError(f"{error}; {advice}") from error
 
 

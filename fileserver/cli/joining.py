@@ -10,7 +10,6 @@ import attrs
 from fileserver.client import Client, ClientError
 from fileserver.config import ClusterConfig, ConfigError, load_config
 from fileserver.host.durable_file import make_server_directory
-from fileserver.host.process.programs import as_typed
 from fileserver.model.health.status import ServerStatus
 from fileserver.server.directory import members_file
 from fileserver.server.directory.members_file import Members, members_of_status
@@ -55,6 +54,6 @@ def _ask(config: ClusterConfig, server_id: int) -> Members:
     except (ClientError, CertificateError) as error:
         raise ConfigError("servers", f"{unknown}, and the cluster can't be asked for it: {error}") from error
     if server_id not in members.servers:
-        how = as_typed(f"bin/fs members add {server_id} HOST:PORT")
+        how = f"quintet-fs members add {server_id} HOST:PORT"
         raise ConfigError("servers", f"{unknown}; add it to the cluster first: {how}")
     return members

@@ -52,8 +52,8 @@ def main(nodes: int | None, directory: Path, port: int | None, host: str | None,
 
     Run it again with the same --dir to reuse the data. Omitted options keep their previous values, except --open.
     Changing --port or --host moves the cluster, and changing --nodes adds servers or removes the last ones. A server
-    that exits is reported but not restarted; if you restart it with bin/fileserver, it is still stopped together with
-    the others. The configuration is in DIR/cluster.json. Server i logs to DIR/server-i/server.log, and writes its
+    that exits is reported but not restarted; if you restart it with quintet-fileserver, it is still stopped together
+    with the others. The configuration is in DIR/cluster.json. Server i logs to DIR/server-i/server.log, and writes its
     process id to DIR/server-i/pid.
     """
     if is_open:

@@ -27,7 +27,7 @@ _OOM_SCORE_INCREASE: Final = 500
 def main() -> None:
     """Serve until the server process ends or sends SIGTERM."""
     if len(sys.argv) not in (2, 4) or not stat.S_ISSOCK(os.fstat(0).st_mode):
-        sys.exit("bin/fileserver starts this process when its HTTP or S3 port is used")
+        sys.exit("quintet-fileserver starts this process when its HTTP or S3 port is used")
     _end_with_parent()
     _attract_oom_killer()
     heap.reuse_buffers()

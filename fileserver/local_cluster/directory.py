@@ -21,7 +21,6 @@ from fileserver.host.durable_file import make_server_directory, write_durably
 from fileserver.host.logs.server_log import LOG_NAME
 from fileserver.host.ports import binding
 from fileserver.host.ports.tls import TlsContexts
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
 from fileserver.platforms import probes
@@ -153,7 +152,7 @@ def _check_not_running(directory: Path, config: ClusterConfig) -> None:
         ids = ", ".join(map(str, running))
         processes = " ".join(str(error.holder) for error in running.values() if error.holder is not None)
         how = f"to stop them: kill {processes}" if processes else str(next(iter(running.values())))
-        starter = as_typed("bin/start_cluster")
+        starter = "quintet-start-cluster"
         raise Unusable(f"servers of this cluster are running already, without a {starter}: {ids}; {how}")
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.config.addresses import is_loopback, resolve
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
-from fileserver.host.process.programs import as_typed
 
 UPGRADE_WOULD_LOCK_OUT = (
     "an earlier release last ran this server, whose cluster has no users, and this release would refuse its clients on "
@@ -38,11 +37,11 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
         return None
     fixes = []
     if not has_users:
-        fixes.append(as_typed("add users with bin/fs users add NAME --admin ''"))
+        fixes.append("add users with quintet-fs users add NAME --admin ''")
     if config.cluster == STANDALONE_CLUSTER_NAME and config.tls_of("s3") is None:
         fixes.append("standalone has no TLS, so publish its ports only on 127.0.0.1")
     elif any(config.tls_of(port) is None for port in exposed):
-        fixes.append(as_typed("encrypt connections with bin/start_cluster --tls, or with bin/fs certificates DIR"))
+        fixes.append("encrypt connections with quintet-start-cluster --tls, or with quintet-fs certificates DIR")
     if not fixes:
         return None
     if not has_users:

@@ -74,7 +74,7 @@ def found(
         if host := dialling_server(listening.peer):
             raise SetupError(
                 f"the server at {host} counts {server.client} as a member of its cluster: "
-                "get a token with bin/fs members invite and use join, or choose another --port for a second cluster"
+                "get a token with quintet-fs members invite and use join, or choose another --port for a second cluster"
             )
         authority = Authority.new(config.cluster, LASTING)
         write_settings(config, *authority.pem)

@@ -22,7 +22,6 @@ from fileserver.client import BadRequestError, Client, ClientError
 from fileserver.client.access.authority import fetch_chain
 from fileserver.client.session import expect, run
 from fileserver.config import Address, ClusterConfig, ServerConfig, parse_config
-from fileserver.host.process.programs import as_typed
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.access.join_tokens import JoinToken, pin_of
 from fileserver.model.admin import Join
@@ -87,7 +86,7 @@ def check_replacement(config: ClusterConfig, replaces: int) -> None:
     """Refuse ``--replace`` in a prepared directory, unless it only repeats the earlier join. Raises SetupError."""
     own_id = config.servers[0].server_id
     if replaces not in (own_id, config.replaces):
-        how = as_typed(f"bin/fs members remove {replaces}")
+        how = f"quintet-fs members remove {replaces}"
         raise SetupError(
             f"the server in {config.directory} has joined already, so it can't replace another: "
             f"if you no longer need server {replaces}, use {how}"
@@ -187,7 +186,7 @@ def _verified(token: JoinToken) -> tuple[list[Address], ssl.SSLContext]:
     if not authorities:
         raise SetupError(
             f"no server of the token can be used ({'; '.join(map(str, answers.values()))}): "
-            "start it, let its port through the firewall, or get a new token with bin/fs members invite"
+            "start it, let its port through the firewall, or get a new token with quintet-fs members invite"
         )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=next(iter(authorities.values())))

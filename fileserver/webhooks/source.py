@@ -69,7 +69,7 @@ def _require_permission(client: Client, prefix: Name) -> None:
         permission = shlex.quote(starred(prefix).decode(errors="replace"))
         raise DeniedError(
             f"the user can't read all of {shown}, so events would be missing: "
-            f"sign in as one with `--read {permission}`, or grant that with `bin/fs users change`, "
+            f"sign in as one with `--read {permission}`, or grant that with `quintet-fs users change`, "
             "which also needs all the permissions that the user should keep"
         )
 

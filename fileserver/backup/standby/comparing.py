@@ -231,5 +231,5 @@ class Pair:
                 f"--delete would remove {len(foreign):,} files that never came from the source, which has only "
                 f"{count:,} and may be empty or new, so nothing is changed: check whether --servers and --to are "
                 f"exchanged. Those files, such as {min(foreign).decode()}, may have no other copy; remove them with "
-                "bin/fs rm -r only if they aren't needed"
+                "quintet-fs rm -r only if they aren't needed"
             )

@@ -65,12 +65,15 @@ class RuleCopier:
             if is_covered and their_protections.get(covering, NO_RULE_PROTECTION).is_locked_for(prefix):
                 continue
             if longer != rule:
-                self._warn(f"the standby's rule for {shown!r} keeps more than ours: change it there with bin/fs keep")
+                self._warn(
+                    f"the standby's rule for {shown!r} keeps more than ours: change it there with quintet-fs keep"
+                )
             if longer == theirs.get(prefix) or longer in self._denied:
                 continue
             if their_protections.get(prefix, NO_RULE_PROTECTION).is_locked:
                 self._warn(
-                    f"the standby's locked rule for {shown!r} keeps less than ours: lengthen it there with bin/fs keep"
+                    f"the standby's locked rule for {shown!r} keeps less than ours: "
+                    "lengthen it there with quintet-fs keep"
                 )
                 continue
             changed.append(prefix)
@@ -83,7 +86,7 @@ class RuleCopier:
                 if rule.state == RuleState.KEEPING and not is_covered:
                     self._warn(
                         f"the rule for {shown!r} isn't copied: have the standby's own admin set it there with "
-                        "bin/fs keep --lock; the copy needs only write permission"
+                        "quintet-fs keep --lock; the copy needs only write permission"
                     )
             except BadRequestError as error:
                 # Ended rules stay in the target, so the admin of one folder could otherwise hold up all files.
@@ -101,7 +104,7 @@ class RuleCopier:
             shown = starred(prefix).decode(errors="replace")
             covering = (theirs.get(prefix[:end], NO_RULE_PROTECTION) for end in range(len(prefix) + 1))
             if protection.is_locked_for(prefix) and not any(each.is_locked_for(prefix) for each in covering):
-                self._warn(f"the lock on {shown!r} isn't copied: run bin/fs keep --lock in the standby too")
+                self._warn(f"the lock on {shown!r} isn't copied: run quintet-fs keep --lock in the standby too")
             if protection.has_object_lock:
                 self._warn(f"retentions and legal holds in {shown!r} aren't copied: only backup and restore move these")
 

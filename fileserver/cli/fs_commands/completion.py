@@ -97,9 +97,9 @@ def completion(shell: str) -> None:
     It completes commands, options, and the names of files in the cluster.
 
     \b
-    bash:  eval "$(bin/fs completion bash)"
-    zsh:   autoload -Uz compinit && compinit && eval "$(bin/fs completion zsh)"
-    fish:  bin/fs completion fish | source
+    bash:  eval "$(quintet-fs completion bash)"
+    zsh:   autoload -Uz compinit && compinit && eval "$(quintet-fs completion zsh)"
+    fish:  quintet-fs completion fish | source
     """  # noqa: D301 - click needs the backspace
     click.echo(_SCRIPTS[shell].strip())
 

@@ -24,7 +24,7 @@ from fileserver.client.results import has_escapes
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed, is_in_image
+from fileserver.host.process.programs import is_in_image
 from fileserver.local_cluster.registry import (
     DIRECTORY_VARIABLE,
     default_servers,
@@ -117,7 +117,7 @@ class ClusterAccess:
             login = login_file.load(path)
         except ValueError as error:
             if self.is_guess:  # Otherwise the command would go to whichever cluster runs on this machine.
-                fail(f"{error}: {as_typed('run bin/fs login again, or bin/fs logout')}")
+                fail(f"{error}: run quintet-fs login again, or quintet-fs logout")
             return
         if login is None:
             return

@@ -15,7 +15,6 @@ from fileserver.client.history.past import NAMED_MAX, unknown_texts
 from fileserver.config import Address
 from fileserver.config.addresses import is_loopback
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import (
     DIRECTORY_VARIABLE,
     SERVICE_DIRECTORY,
@@ -45,8 +44,8 @@ _EXITS: Final[dict[type[library.ClientError], Exit]] = {
 def hidden_cluster() -> str | None:
     """Say why this user may not see a cluster that exists, and what to do; None if nothing suggests one."""
     if directory := unreadable_service():
-        advice = "run the command with sudo, or log in with bin/fs login"
-        return as_typed(f"you may not read the files of this machine's server in {directory}: {advice}")
+        advice = "run the command with sudo, or log in with quintet-fs login"
+        return f"you may not read the files of this machine's server in {directory}: {advice}"
     if is_awaited(SERVICE_DIRECTORY):
         return "the server of this container isn't running: its log says whether it waits for init or join"
     if (user := os.environ.get("SUDO_USER")) and user != "root":
@@ -62,8 +61,8 @@ def how_to_reach(servers: Sequence[Address]) -> str:
         return cause
     if not all(is_loopback(each.host) for each in servers):
         return "start the servers, check the network, or name other servers with --servers"
-    login = ", log in to one with bin/fs login" if {*servers} == {*USUAL_SERVERS} else ""
-    return as_typed(f"start a cluster with bin/start_cluster{login}, or name other servers with --servers")
+    login = ", log in to one with quintet-fs login" if {*servers} == {*USUAL_SERVERS} else ""
+    return f"start a cluster with quintet-start-cluster{login}, or name other servers with --servers"
 
 
 def add_advice_on_locks(error: library.ClientError, client: library.Client) -> None:
@@ -73,12 +72,12 @@ def add_advice_on_locks(error: library.ClientError, client: library.Client) -> N
     """
     with suppress(library.ClientError):
         advice = (
-            "`bin/fs purge` removes them, and `bin/fs keep` can shorten the rule. Either is permanent, so first undo "
-            "any mistakes; `keep --dry-run` counts what a shorter rule would remove"
+            "`quintet-fs purge` removes them, and `quintet-fs keep` can shorten the rule. Either is permanent, so "
+            "first undo any mistakes; `keep --dry-run` counts what a shorter rule would remove"
         )
         if any(rule.locked or rule.object_lock for rule in client.rules(error.name)):
             advice = (
-                "Versions here are protected. The operator's `bin/fs keep --unlock` lifts all protection under a "
+                "Versions here are protected. The operator's `quintet-fs keep --unlock` lifts all protection under a "
                 "prefix, so that versions past a rule's limit are removed for good"
             )
         error.args = (f"{error}. {advice}",)

@@ -11,8 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-import click
-
+from fileserver.cli.common import advise
 from fileserver.config import Address
 
 WAIT_SECONDS: Final = 30
@@ -23,7 +22,7 @@ def wait_for_cluster(find: Callable[[], tuple[Address, ...]]) -> tuple[Address, 
     """Return the servers that ``find`` finds, as soon as one of them accepts connections, or when the time is up."""
     deadline = time.monotonic() + WAIT_SECONDS
     if not any(map(accepts, find())):
-        click.echo(f"waiting up to {WAIT_SECONDS} s for a cluster (start one with bin/start_cluster) ...", err=True)
+        advise(f"waiting up to {WAIT_SECONDS} s for a cluster (start one with quintet-start-cluster) ...", err=True)
         while not any(map(accepts, find())) and time.monotonic() < deadline:
             time.sleep(POLL_SECONDS)
     return find()

@@ -9,33 +9,39 @@ from __future__ import annotations
 from typing import Final
 
 _FS: Final = {
-    ("mb", "bucket"): "A bucket is a top-level folder: create one with bin/fs mkdir NAME.",
-    ("buckets", "dir", "find", "tree"): "List buckets, folders and files with bin/fs ls.",
-    ("rb", "rmdir"): "Delete a bucket or folder, including its files, with bin/fs rm -r NAME/; -n lists them first.",
-    ("del", "remove"): "Delete files with bin/fs rm.",
-    ("move", "rename"): "Move or rename files with bin/fs mv.",
-    ("sync", "mirror", "rsync"): "Upload what has changed with bin/fs put, or download it with bin/fs get.",
-    ("upload", "push"): "Upload files with bin/fs put.",
-    ("download", "pull"): "Download files with bin/fs get.",
-    ("set",): "Store a value with bin/fs write NAME CONTENT.",
-    ("undelete", "rollback"): "Find the first bad change with bin/fs log, and run bin/fs undo PATH --since VERSION.",
-    ("history",): "List a file's versions with bin/fs versions NAME, or all recent changes with bin/fs log.",
-    ("watch", "tail", "events"): "Print changes as they happen with bin/fs log --follow.",
-    ("presign",): "Create a link to a file with bin/fs share NAME.",
-    ("expire", "ttl"): "Set a file's expiry with bin/fs touch NAME SECONDS, and show it with bin/fs info NAME.",
-    ("versioning", "retention", "protect"): "Keep and protect earlier versions with bin/fs keep.",
-    ("df",): "Show the free disk space with bin/fs status --disk.",
-    ("init", "join"): "Set up a server with bin/fileserver init or bin/fileserver join.",
-    ("help",): "List the commands with bin/fs --help.",
+    ("mb", "bucket"): "A bucket is a top-level folder: create one with quintet-fs mkdir NAME.",
+    ("buckets", "dir", "find", "tree"): "List buckets, folders and files with quintet-fs ls.",
+    (
+        "rb",
+        "rmdir",
+    ): "Delete a bucket or folder, including its files, with quintet-fs rm -r NAME/; -n lists them first.",
+    ("del", "remove"): "Delete files with quintet-fs rm.",
+    ("move", "rename"): "Move or rename files with quintet-fs mv.",
+    ("sync", "mirror", "rsync"): "Upload what has changed with quintet-fs put, or download it with quintet-fs get.",
+    ("upload", "push"): "Upload files with quintet-fs put.",
+    ("download", "pull"): "Download files with quintet-fs get.",
+    ("set",): "Store a value with quintet-fs write NAME CONTENT.",
+    (
+        "undelete",
+        "rollback",
+    ): "Find the first bad change with quintet-fs log, and run quintet-fs undo PATH --since VERSION.",
+    ("history",): "List a file's versions with quintet-fs versions NAME, or all recent changes with quintet-fs log.",
+    ("watch", "tail", "events"): "Print changes as they happen with quintet-fs log --follow.",
+    ("presign",): "Create a link to a file with quintet-fs share NAME.",
+    ("expire", "ttl"): "Set a file's expiry with quintet-fs touch NAME SECONDS, and show it with quintet-fs info NAME.",
+    ("versioning", "retention", "protect"): "Keep and protect earlier versions with quintet-fs keep.",
+    ("df",): "Show the free disk space with quintet-fs status --disk.",
+    ("init", "join"): "Set up a server with quintet-fileserver init or quintet-fileserver join.",
+    ("help",): "List the commands with quintet-fs --help.",
 }
 _USERS: Final = {
-    ("list", "ls"): "List the users with bin/fs users.",
-    ("create",): "Create a user with bin/fs users add NAME.",
-    ("delete", "rm"): "Remove a user with bin/fs users remove NAME.",
+    ("list", "ls"): "List the users with quintet-fs users.",
+    ("create",): "Create a user with quintet-fs users add NAME.",
+    ("delete", "rm"): "Remove a user with quintet-fs users remove NAME.",
 }
 _MEMBERS: Final = {
-    ("list", "ls"): "List the servers with bin/fs members.",
-    ("delete", "rm"): "Remove a server with bin/fs members remove ID.",
+    ("list", "ls"): "List the servers with quintet-fs members.",
+    ("delete", "rm"): "Remove a server with quintet-fs members remove ID.",
 }
 
 HINTS: Final = {

@@ -27,7 +27,6 @@ from fileserver.client.access.authority import fetch_chain, fingerprint
 from fileserver.config import Address
 from fileserver.config.addresses import is_loopback
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
@@ -61,7 +60,7 @@ def _parse_fingerprint(_context: click.Context, _option: click.Parameter, text: 
     "expected",
     callback=_parse_fingerprint,
     metavar="sha256:HEX",
-    help="Trust the servers' CA if it matches this fingerprint, as printed by bin/fileserver init.",
+    help="Trust the servers' CA if it matches this fingerprint, as printed by quintet-fileserver init.",
 )
 @click.option("--ca", type=PathOption(), metavar="FILE", help="Trust this CA certificate, and save a copy.")
 @click.option("--cert", type=PathOption(), metavar="FILE", help="Client certificate. Only its path is saved.")
@@ -130,7 +129,7 @@ def _confirmed_authority(servers: Sequence[Address], expected: str | None, secon
         if expected:
             fail(f"{server} doesn't use TLS, so it has no fingerprint: check that this is the cluster's client port")
         if _stored_authorities(server):  # Anybody in the network can answer without TLS, and would get the token.
-            advice = as_typed("if you have switched it off, run bin/fs logout first")
+            advice = "if you have switched it off, run quintet-fs logout first"
             fail(f"{server} answers without TLS, but used it at the last login: {advice}")
         return None
     if len(chain) == 1:

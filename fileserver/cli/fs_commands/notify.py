@@ -243,7 +243,7 @@ class _Webhook:
             except RivalCopy:
                 fail(
                     f"another copy of the webhook {self._record.id} is running and advancing its position: stop one "
-                    "of them, or run both under `bin/fs lock`, so that they take over from each other"
+                    "of them, or run both under `quintet-fs lock`, so that they take over from each other"
                 )
 
     def _how_to_continue(self) -> str:

@@ -199,7 +199,7 @@ async def _explained(
         folder = name
         if not is_prefix and b"/" in name:
             folder = up_to_slash(name)
-        command = f"bin/fs keep {shlex.quote(starred(folder).decode('utf-8', 'replace'))} --days 30"
+        command = f"quintet-fs keep {shlex.quote(starred(folder).decode('utf-8', 'replace'))} --days 30"
         text = (
             f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "
             f"{error.version} on; to keep them in future, run {command}"

@@ -138,7 +138,7 @@ def _unrestricted_members(status: ServerStatus) -> Iterator[str]:
     if status.space.locked_rules and status.members_restricted is False:
         yield (
             "the members aren't restricted, so an admin of all files can add a server, and lift all protection as its "
-            "operator. Run `bin/fs members restrict`."
+            "operator. Run `quintet-fs members restrict`."
         )
 
 
@@ -176,7 +176,7 @@ def _why_silent(member: MemberStatus, rows: Sequence[Row], newest: ServerStatus)
     if newest.leader is None:
         advice += f" If it has a new address, list it in the cluster.json of server {newest.id}."
     elif not member.voter:
-        advice += f" If its join was interrupted, run that again, or `bin/fs members remove {member.id}`."
+        advice += f" If its join was interrupted, run that again, or `quintet-fs members remove {member.id}`."
     if "refused" not in why:  # A fast disk is flushed by the event loop, so a sudden hang silences the whole server.
         advice += " If it is running, check whether its disk hangs."
     detail = f": {why}" if why else ""
@@ -212,7 +212,7 @@ def _changing_members(members: dict[int, MemberStatus]) -> Iterator[str]:
     for server_id, member in members.items():
         if member.wanted not in (None, member.voter):
             change = "still has its vote" if member.voter else "has no vote yet"
-            yield f"server {server_id} {change}. Wait for the change of members, which `bin/fs members` shows."
+            yield f"server {server_id} {change}. Wait for the change of members, which `quintet-fs members` shows."
 
 
 def _will_vote(member: MemberStatus) -> bool:

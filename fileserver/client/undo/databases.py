@@ -153,9 +153,9 @@ def _undecidable(journal: Reversal, database: Reversal) -> SplitDatabaseError:
     return SplitDatabaseError(
         f"nothing was changed, because the SQLite database {name} is encrypted or damaged, so it isn't known whether "
         f"it needs its journal {journal_name}, which would roll back its last transaction: bring back the database "
-        f"alone with `bin/fs undo {name} --since {database.since} --only-deletes`, and then repeat this undo. Only if "
-        "its program crashed during that transaction, put the journal beside it before you open it: "
-        f"`bin/fs read {journal_name} --version {journal.earlier}` prints that"
+        f"alone with `quintet-fs undo {name} --since {database.since} --only-deletes`, and then repeat this undo. Only "
+        "if its program crashed during that transaction, put the journal beside it before you open it: "
+        f"`quintet-fs read {journal_name} --version {journal.earlier}` prints that"
     )
 
 

@@ -15,7 +15,6 @@ from fileserver.client.session import Download, Reply, Upload
 from fileserver.client.undo.inverse import inverses_of
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.host.process.programs import as_typed
 from fileserver.model.answers import UndoPage
 from fileserver.model.commands import Command
 from fileserver.model.files import Name
@@ -33,7 +32,7 @@ class TooManyFiles(Problem):
 
     def __init__(self) -> None:
         why = f"nothing was changed, because an undo over HTTP is limited to {FILES_MAX:,} files"
-        super().__init__(HTTPStatus.BAD_REQUEST, as_typed(f"{why}; use bin/fs undo"))
+        super().__init__(HTTPStatus.BAD_REQUEST, f"{why}; use quintet-fs undo")
 
 
 class UndoSession:

@@ -42,7 +42,6 @@ from fileserver.gateway.s3.temporary_keys import (
     parse_token,
 )
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
-from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE, WITHOUT_USERS
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
@@ -276,7 +275,7 @@ def _unknown_key(access_key: str, temporary: TemporaryKey | None) -> S3Error:
             f"A temporary key needs its own, complete session token in {TOKEN_HEADER}, such as from AWS_SESSION_TOKEN."
         )
     else:
-        why = as_typed("No user with this name has a key. An admin can make one with bin/fs users key NAME.")
+        why = "No user with this name has a key. An admin can make one with quintet-fs users key NAME."
     shown = access_key.encode("latin-1").decode("utf-8", "replace")
     return S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=shown)
 

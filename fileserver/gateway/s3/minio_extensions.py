@@ -12,7 +12,6 @@ from typing import Final
 
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.host.process.programs import as_typed
 
 FORCE_DELETE: Final = "x-minio-force-delete"
 _SNOWBALL: Final = "x-amz-meta-snowball-auto-extract"
@@ -20,7 +19,7 @@ HEADERS: Final = re.compile(f"x-minio-|{_SNOWBALL}$")
 """The beginnings of MinIO's headers and form fields."""
 SWITCHES: Final = (_SNOWBALL, FORCE_DELETE, "x-minio-extract", "x-minio-force-create", "x-minio-source-proxy-request")
 """The headers that ask for nothing if they are ``false``."""
-_REPLICATION: Final = "Copy objects with mc mirror, or keep a standby cluster with bin/fs copy."
+_REPLICATION: Final = "Copy objects with mc mirror, or keep a standby cluster with quintet-fs copy."
 _ADVICE: Final = {
     _SNOWBALL: "The archive wouldn't be unpacked. Upload the objects one by one.",
     FORCE_DELETE: "Delete each object and version, as mc rm --recursive --versions --force does.",
@@ -28,10 +27,10 @@ _ADVICE: Final = {
     "x-minio-fanout-list": "Upload the object once, and copy it to the other keys.",
     "x-minio-source-": _REPLICATION,
     "replication-": _REPLICATION,
-    "events": "Post events to a URL with bin/fs notify, or watch with bin/fs log --follow.",
+    "events": "Post events to a URL with quintet-fs notify, or watch with quintet-fs log --follow.",
     "lambdaArn": "Download the object, and transform it yourself.",
     "minio-inventory": "List the bucket instead.",
-    "qos": "Limit a user's request rate with bin/fs users.",
+    "qos": "Limit a user's request rate with quintet-fs users.",
 }
 """By the beginning of a header's or a parameter's name."""
 _find_parameter: Final = re.compile(
@@ -49,7 +48,9 @@ def check_url(request: Request) -> None:
     """
     if request.raw_path.startswith(b"/minio/") and not request.bucket_in_host:
         if _is_admin_path(request.raw_path):
-            raise _unsupported("admin API", "Create users with bin/fs users add, and check servers with bin/fs status.")
+            raise _unsupported(
+                "admin API", "Create users with quintet-fs users add, and check servers with quintet-fs status."
+            )
         if _is_metrics_path(request.raw_path):
             raise _unsupported("metrics API", "Scrape /metrics on the HTTP port.")
     if request.raw_query and (found := _find_parameter(request.raw_query)):
@@ -79,6 +80,6 @@ def _refusal(kind: str, name: str) -> S3Error:
 
 def _unsupported(what: str, advice: str) -> S3Error:
     code = "NotImplemented"
-    message = f"MinIO's {what} isn't supported. {as_typed(advice)}"
+    message = f"MinIO's {what} isn't supported. {advice}"
     # The response to a HEAD has no body, so MinIO's clients look for the error in these headers too.
     return S3Error(code, message, {"x-minio-error-code": code, "x-minio-error-desc": message})

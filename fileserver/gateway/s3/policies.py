@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 
 from fileserver.client.explicit_prefixes import starred
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import GET, LIST, Permission
 from fileserver.model.files import PATH_BYTES_MAX, Name
 from fileserver.model.names import name_of, stem_of
@@ -193,7 +192,7 @@ def _refuse_public_writes(statement: dict[str, Any], bucket: str) -> None:
     keys = [each.partition("/")[2] for each in _strings("Resource", statement.get("Resource", ""))]
     prefix = max(keys, key=len).rstrip("*")  # The advice mustn't open more than the policy would.
     permission = starred(f"{bucket}/{prefix}".encode(errors="replace")).decode()
-    command = shlex.join([as_typed("bin/fs"), "users", "add", "anyone", "--write", permission])
+    command = shlex.join(["quintet-fs", "users", "add", "anyone", "--write", permission])
     why = (
         "This policy would let everybody write, but a policy can only allow reading, as `mc anonymous set download` "
         f"does. If you do want everybody to read and write, run `{command}`. A standalone server removes that "
@@ -258,7 +257,7 @@ def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -
 
 def _supported_actions(statement: dict[str, Any]) -> set[str]:
     """Return the actions in lower case, if the statement allows them to everybody."""
-    advice = as_typed("It can only allow everybody to read; give other permissions with bin/fs users")
+    advice = "It can only allow everybody to read; give other permissions with quintet-fs users"
     if negations := [each for each in statement if each.startswith("Not")]:
         raise _unsupported(negations[0], advice)
     if statement["Effect"] != "Allow":

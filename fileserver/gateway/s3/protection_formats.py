@@ -84,7 +84,7 @@ def describe_protection(protection: Protection) -> str:
         if protection.mode is RetentionMode.GOVERNANCE:
             sentences.append(f"An admin of the bucket can bypass that with {BYPASS_HEADER}: true.")
         else:
-            sentences.append("Only the operator can lift that, with bin/fs keep --unlock.")
+            sentences.append("Only the operator can lift that, with quintet-fs keep --unlock.")
     return " ".join(sentences)
 
 

@@ -21,7 +21,6 @@ from fileserver.gateway.s3.policies import ACCOUNT
 from fileserver.gateway.s3.session_policies import parse_session_policy
 from fileserver.gateway.s3.signatures import is_signed
 from fileserver.gateway.s3.temporary_keys import DURATION_SECONDS_MAX, new_key
-from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE
 from fileserver.model.queries import ListFiles
 
@@ -58,7 +57,7 @@ async def answer(request: Request, authenticator: Authenticator, body_seconds: f
     parameters = _parse_parameters(request.raw_query + b"&" + body)
     action = parameters.get("action", "")
     if action not in _ACTIONS:
-        advice = as_typed("There are no roles or web identities: create a user's key with bin/fs users key NAME.")
+        advice = "There are no roles or web identities: create a user's key with quintet-fs users key NAME."
         raise S3Error(
             "NotImplemented", f"The action {action[:64]!r} isn't supported, only {', '.join(_ACTIONS)}. {advice}"
         )
@@ -90,7 +89,7 @@ def _issue_key(sender: Requester, parent: str, parameters: dict[str, str]) -> st
     if sender.is_temporary:
         raise S3Error("AccessDenied", "Access Denied: a temporary key can't get another. Sign with its parent's key.")
     if sender.secret is None:
-        raise S3Error("AccessDenied", as_typed("Access Denied: sign with a user's key, from bin/fs users key NAME."))
+        raise S3Error("AccessDenied", "Access Denied: sign with a user's key, from quintet-fs users key NAME.")
     for name, value in parameters.items():
         why = _UNSUPPORTED.get(name.partition(".")[0])
         if why and value:  # An empty list is sent as an empty value.

@@ -34,7 +34,7 @@ from raftnode.network.tls.tls_socket import FIRST_RECORD, RECORD_BYTES_MAX, TlsS
 
 HANDSHAKE_SECONDS: Final = 30.0
 """How long a client may take for its part of the handshake."""
-NEEDS_TLS: Final = invalid("this port requires TLS: use bin/fs --ca FILE, or openssl s_client -connect")
+NEEDS_TLS: Final = invalid("this port requires TLS: use quintet-fs --ca FILE, or openssl s_client -connect")
 REFUSALS_MAX: Final = 16
 """How many clients over a limit get a handshake at a time, so that they can read why they are refused."""
 _GREETING_SECONDS: Final = 0.2

@@ -10,6 +10,7 @@ from pathlib import Path
 
 _SCRIPTS = Path(__file__).resolve().parents[3] / "bin"
 """The scripts of this checkout; missing if the package was installed by pip."""
+_NO_SERVICE = r"(?![^`;\n]* --service)"
 IMAGE_VARIABLE = "_QUINTET_IN_IMAGE"
 """The Containerfile sets it, so it also applies with another entry point, and to ``exec``."""
 
@@ -45,22 +46,23 @@ def how_it_ended(status: int) -> str:
 
 
 def as_typed(text: str) -> str:
-    """Return a text for the user in which ``bin/fs`` and so on have the names that they have in this installation.
+    """Rename ``quintet-fs`` and so on to ``bin/fs`` in a text, if the user has started this program from a checkout.
 
-    In an editable installation both names exist. There it depends on how this process was started.
+    In an editable installation both names exist. A command with ``--service`` always needs the installed program.
     """
-    if "bin/" not in text:
+    is_installed = Path(sys.argv[0]).name.startswith("quintet-")
+    if "quintet-" not in text or is_installed or not (_SCRIPTS / "fs").is_file():
         return text
-    if (_SCRIPTS / "fs").is_file() and not Path(sys.argv[0]).name.startswith("quintet-"):
-        return text
-    return re.sub(r"(?<![\w/])bin/(fileserver|fs|start_cluster)\b", lambda match: installed_name(match[1]), text)
+    program = rf"(?<![\w/-])quintet-(fileserver|fs|start-cluster)(?![\w-]){_NO_SERVICE}"
+    return re.sub(program, lambda match: f"bin/{match[1].replace('-', '_')}", text)
 
 
 def advice_as_typed(message: str) -> str:
-    """Apply `as_typed` only to the commands that a message recommends, since it may also name a file ``bin/fs``."""
-    return re.sub(
-        r"(\b(?:as|check|run|see|sudo|use|with) |; |`)bin/\w+(?= [-a-z])", lambda match: as_typed(match[0]), message
-    )
+    """Apply `as_typed` only to the commands that a message recommends, since it may also name a file ``quintet-fs``."""
+    if "quintet-" not in message:
+        return message
+    command = r"(?<=[ `])quintet-(?:start-cluster|(?:fileserver|fs)(?= [-a-z]))"
+    return re.sub(command + _NO_SERVICE, lambda match: as_typed(match[0]), message)
 
 
 def installed_name(program_name: str) -> str:

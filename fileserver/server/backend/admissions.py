@@ -117,7 +117,7 @@ class AdmissionDesk:
             if isinstance(request, Invite):
                 return self._invite(authority, request.seconds, author)
             if why := self._why_invalid(authority, request.ticket):
-                return Denied(Reason.OTHER, (f"{why}: get a new one with bin/fs members invite",))
+                return Denied(Reason.OTHER, (f"{why}: get a new one with quintet-fs members invite",))
             return self._admit(authority, _Applicant.parse(request.document))
         except _RefusedError as error:
             return invalid(str(error))

@@ -9,7 +9,6 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from fileserver.host.process.programs import as_typed
 from raftnode.storage.errors import StorageError
 from raftnode.storage.findings import Repair
 from statemachine.interface.configuration import Configuration
@@ -70,4 +69,4 @@ def advice_with_peers(directory: Path) -> str:
 
 
 def _recover_command(directory: Path) -> str:
-    return f"{as_typed('bin/fileserver')} recover {shlex.quote(str(directory))}"
+    return f"quintet-fileserver recover {shlex.quote(str(directory))}"

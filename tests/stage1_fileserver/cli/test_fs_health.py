@@ -88,7 +88,7 @@ def test_a_server_that_only_the_leader_cannot_reach() -> None:
 
 
 def test_a_silent_server_without_a_vote_may_be_left_by_an_interrupted_join() -> None:
-    assert "bin/fs members remove 3" in verdict({}, {}, DOWN, members={3: LEARNER}).obstacles[0]
+    assert "quintet-fs members remove 3" in verdict({}, {}, DOWN, members={3: LEARNER}).obstacles[0]
     assert "members remove" not in verdict({}, {}, DOWN).obstacles[0]
 
 
@@ -247,7 +247,7 @@ def test_protection_without_restricted_members_is_a_warning(
 ) -> None:
     found = verdict({"space": {"locked_rules": locked_rules}, "members_restricted": is_restricted})
     assert not found.obstacles
-    assert any("`bin/fs members restrict`" in each for each in found.warnings) == warns
+    assert any("`quintet-fs members restrict`" in each for each in found.warnings) == warns
 
 
 @pytest.mark.parametrize(

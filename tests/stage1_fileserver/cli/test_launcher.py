@@ -14,9 +14,7 @@ import pytest
 
 from fileserver.cli import __main__ as launcher
 from fileserver.cli.common import warn
-from fileserver.host.ports.tls_acceptor import NEEDS_TLS
 from fileserver.host.process.programs import as_typed
-from fileserver.model.errors import Reason
 from fileserver.model.health.problems import with_problems
 from fileserver.model.health.status import ServerStatus
 
@@ -148,26 +146,24 @@ def test_messages_name_programs_as_they_are_installed(
     monkeypatch: pytest.MonkeyPatch, called: str, starter: str
 ) -> None:
     monkeypatch.setattr(sys, "argv", [called])
-    assert as_typed("bin/start_cluster, /usr/bin/fs, bin/lock") == f"{starter}, /usr/bin/fs, bin/lock"
+    assert as_typed("quintet-start-cluster, /usr/bin/quintet-fs") == f"{starter}, /usr/bin/quintet-fs"
 
 
-def test_the_advice_of_servers_names_the_installed_program(
+def test_a_checkout_advises_its_own_programs_except_for_services(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(sys, "argv", ["/usr/bin/quintet-fs"])
-    own_advice = "they work again: check bin/fs users", "for a join token, run sudo bin/fs members invite"
-    for message in (str(NEEDS_TLS), *own_advice, *(reason.value for reason in Reason)):
-        warn(message)
-    said = capsys.readouterr().err
-    assert "use quintet-fs --ca" in said
-    assert "bin/" not in said
-    (problem,) = with_problems(ServerStatus(leader=1, disk_full=True), as_typed).problems
+    monkeypatch.setattr(sys, "argv", ["bin/fs"])
+    (problem,) = with_problems(ServerStatus(leader=1, disk_full=True)).problems
     assert "`quintet-fs status --disk`" in problem["advice"]
+    warn(problem["advice"])
+    assert "`bin/fs status --disk`" in capsys.readouterr().err
+    warn("run sudo quintet-fs backup --into DIR --service")
+    assert "sudo quintet-fs backup" in capsys.readouterr().err
 
 
 def test_a_file_that_is_named_like_a_program_keeps_its_name(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(sys, "argv", ["/usr/bin/quintet-fs"])
-    warn("bin/fs is a folder: use bin/fs rm -r bin/fs")
-    assert capsys.readouterr().err == "bin/fs is a folder: use quintet-fs rm -r bin/fs\n"
+    monkeypatch.setattr(sys, "argv", ["bin/fs"])
+    warn("quintet-fs is a folder: use quintet-fs rm -r quintet-fs")
+    assert capsys.readouterr().err == "quintet-fs is a folder: use bin/fs rm -r quintet-fs\n"

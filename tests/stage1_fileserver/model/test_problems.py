@@ -88,7 +88,7 @@ CASES = [
     (certificate(2, 12), "certificate_expiring", "expires in 2 seconds"),
     (certificate(-300, DAY), "certificate_expiring", "expired 5 minutes ago"),
     ({"open_to_anyone": True}, "open_to_anyone", "anybody may write files without signing in"),
-    ({"open_to_anyone": True, "users": 0}, "open_to_anyone", "bin/fs users add admin"),
+    ({"open_to_anyone": True, "users": 0}, "open_to_anyone", "quintet-fs users add admin"),
     ({"encrypted_disks": True, "servers": [{"id": 3}]}, "encrypted_disks_differ", "isn't declared by server 3"),
     ({"growing_rules": [{"disk_bytes": 5}] * 2, "disk": {"free_bytes": 9}}, "versions_growing", "fill the disk of"),
     (
@@ -239,7 +239,7 @@ def test_a_used_up_allowance_says_what_to_purge_or_free(kept_versions: int) -> N
     read_only, full = problems_of(ServerStatus.parse(HEALTHY | facts))
     assert "deletes under a retention rule and new idempotency keys fail" in read_only.advice
     assert "once 132 MiB are free" in full.advice
-    assert ("bin/fs purge" in full.advice) == bool(kept_versions)
+    assert ("quintet-fs purge" in full.advice) == bool(kept_versions)
 
 
 def test_a_small_disk_is_asked_for_little_space() -> None:
@@ -262,7 +262,7 @@ def test_the_advised_amount_includes_what_refills_the_blocks_of_root(refuses_del
 def test_a_purge_is_advised_only_if_it_frees_enough(kept_mib: int, is_advised: bool) -> None:
     space = {"missing_reserve_bytes": 20 << 20, "kept_versions": 2, "kept_bytes": kept_mib << 20}
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | {"disk_full": True, "space": space}))
-    assert ("bin/fs purge" in problem.advice) == is_advised
+    assert ("quintet-fs purge" in problem.advice) == is_advised
 
 
 def test_a_full_server_needs_space_for_the_content_that_it_lacks() -> None:

@@ -8,7 +8,7 @@ import pytest
 from fileserver.config import Address, ClusterConfig, parse_config
 from fileserver.server.exposure import why_exposed
 
-USERS, TLS = "add users with bin/fs users add", "encrypt connections with bin/start_cluster --tls"
+USERS, TLS = "add users with quintet-fs users add", "encrypt connections with quintet-start-cluster --tls"
 
 
 def config(host: str, **settings: object) -> ClusterConfig:

@@ -12,12 +12,10 @@ import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import click
-
+from fileserver.cli.common import advise
 from fileserver.cli.fs_commands.connection import OPERATOR_NAME, ClusterAccess
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.session import Auth
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of
 from fileserver.model.health.status import ServerStatus
 
@@ -42,5 +40,5 @@ def valid_everywhere(cluster: ClusterAccess, client: Client) -> Iterator[Auth | 
         except DeniedError:
             pass  # The user was removed, and the request was sent again.
         except ClientError as error:
-            how = as_typed(f"bin/fs users remove {shlex.quote(name)}")
-            click.echo(f"a temporary user is left ({error}): remove it with {how}", err=True)
+            how = f"quintet-fs users remove {shlex.quote(name)}"
+            advise(f"a temporary user is left ({error}): remove it with {how}", err=True)

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 
 import click
 
-from fileserver.cli.common import fail, warn
+from fileserver.cli.common import advise, fail, warn
 from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.admin.delegation import valid_everywhere
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -23,7 +23,6 @@ from fileserver.client.operating.members import Members
 from fileserver.client.session import expect, run
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.model.access.join_tokens import VALID_SECONDS, VALID_SECONDS_MAX
 from fileserver.model.admin import LEADER, ChangeMembers, Invite
@@ -32,7 +31,7 @@ from fileserver.model.commands import Proposal, RestrictMembers, RetireStandby, 
 from fileserver.model.errors import Reason
 from fileserver.model.health.status import MemberStatus, ServerStatus
 
-NO_LEADER: Final = as_typed("no server leads: bin/fs health says why")
+NO_LEADER: Final = "no server leads: quintet-fs health says why"
 POLL_SECONDS: Final = 0.1
 _KEEPS_ACCESS: Final = (
     "keeps its files and S3 keys, and can pose as a server until the certificate authority is replaced; "
@@ -131,8 +130,8 @@ PAIRS: Final = click.argument("pairs", nargs=-1, required=True, metavar="ID HOST
 def add(cluster: ClusterAccess, pairs: Sequence[str], no_vote: bool) -> None:
     """Add new servers, given their ids and client addresses.
 
-    Their other ports are derived from the client port, as with bin/start_cluster. Start the servers afterwards. Each
-    replicates all files, and becomes a voter once it has caught up.
+    Their other ports are derived from the client port, as with quintet-start-cluster. Start the servers afterwards.
+    Each replicates all files, and becomes a voter once it has caught up.
     """
     added = _parse_pairs(pairs)
     with _changing(cluster) as change:
@@ -211,7 +210,7 @@ def replace(cluster: ClusterAccess, pairs: Sequence[str]) -> None:
 @click.option("--revoke", is_flag=True, help="Revoke all existing join tokens instead of creating one.")
 @click.pass_obj
 def invite(cluster: ClusterAccess, seconds: int, revoke: bool) -> None:
-    """Print a join token for new machines, which bin/fileserver join asks for.
+    """Print a join token for new machines, which quintet-fileserver join asks for.
 
     The token grants access to all files, so keep it secret. This works only for clusters created by init. While the
     members are restricted, run it with sudo on a server's machine.
@@ -257,7 +256,7 @@ def _as_member_admin(cluster: ClusterAccess) -> Iterator[Client]:
         except DeniedError as error:
             if error.reason is not Reason.MEMBERS_RESTRICTED:
                 raise
-            command = as_typed(f"sudo bin/fs --user operator {shlex.join(_words_of_command())}")
+            command = f"sudo quintet-fs --user operator {shlex.join(_words_of_command())}"
             why = "the members are restricted to the operator"
             raise DeniedError(f"{why}: on a server's machine, run {command}") from error
 
@@ -294,7 +293,9 @@ def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
         except ValueError as error:
             raise click.UsageError(str(error)) from error
         if not change.voters:
-            fail("the last server with a vote can't be removed; to shut it down, stop its service or use bin/fs stop")
+            fail(
+                "the last server with a vote can't be removed; to shut it down, stop its service or use quintet-fs stop"
+            )
         click.echo(_survives([*change.voters]), err=True)
         # A temporary admin can't change restricted members, but the operator's own server relays the request.
         credentials = nullcontext(cluster.auth()) if status.members_restricted else valid_everywhere(cluster, client)
@@ -358,16 +359,18 @@ def _wait(cluster: ClusterAccess, client: Client, members_wanted: set[int]) -> N
                 deadline = time.monotonic() + timeout_seconds
                 continue
             fail(
-                f"the change goes on, but isn't complete after {timeout_seconds:g} s: see {as_typed('bin/fs members')}",
+                f"the change goes on, but isn't complete after {timeout_seconds:g} s: see quintet-fs members",
                 Exit.OUTCOME_UNKNOWN,
             )
         time.sleep(POLL_SECONDS)
     for server_id in silent:
-        command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
-        click.echo(f"now start server {server_id} at {servers[server_id].client}: {command}", err=True)
+        command = f"quintet-fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}"
+        advise(f"now start server {server_id} at {servers[server_id].client}: {command}", err=True)
     if not status.users:
         click.echo("add --open if the other servers have it: otherwise a new one refuses other machines", err=True)
     click.echo('set "new_cluster": false in every cluster.json', err=True)
-    join = as_typed("bin/fileserver join")
-    invitation = as_typed("bin/fs members invite")
-    click.echo(f"if the cluster was made by init, run {join} there instead, with a token from {invitation}", err=True)
+    advise(
+        "if the cluster was made by init, run quintet-fileserver join there instead, "
+        "with a token from quintet-fs members invite",
+        err=True,
+    )

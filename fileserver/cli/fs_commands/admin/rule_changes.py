@@ -84,7 +84,7 @@ def warn_unless_members_restricted(client: Client) -> None:
         if ServerStatus.parse(client.status()).members_restricted is False:
             warn(
                 "warning: an admin of all files can still add a server, and lift this protection as its operator; "
-                "to prevent that, run bin/fs members restrict"
+                "to prevent that, run quintet-fs members restrict"
             )
 
 

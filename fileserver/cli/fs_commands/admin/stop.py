@@ -19,7 +19,6 @@ from fileserver.client.operating.members import OUT_OF_REACH, Members
 from fileserver.client.operating.survey import Row
 from fileserver.client.session import Auth, run
 from fileserver.config import Address
-from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.model.admin import Stop
 from fileserver.model.health.status import ServerStatus
@@ -35,13 +34,13 @@ def stop(cluster: ClusterAccess) -> None:
     """Shut down all servers of the cluster.
 
     The command returns once they have saved everything. Only one server needs to be reachable, since it relays the
-    request to the others. This works for clusters created by bin/start_cluster, and for others with "allow_stop": true
-    in their configuration.
+    request to the others. This works for clusters created by quintet-start-cluster, and for others with "allow_stop":
+    true in their configuration.
     """
     servers = cluster.servers
     if cluster.is_guess and not running_servers():  # Other people may have a cluster at the usual addresses.
-        missing = "no cluster was started with bin/start_cluster here; name the servers to stop with --servers"
-        fail(hidden_cluster() or as_typed(missing))
+        missing = "no cluster was started with quintet-start-cluster here; name the servers to stop with --servers"
+        fail(hidden_cluster() or missing)
     rows = cluster.find_members(servers)
     auth = cluster.act_as_admin()
     running = [row for row in rows if row.answers and (row.is_named or row.server_id)]

@@ -28,7 +28,6 @@ from fileserver.client.arguments import encode_client
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, LEVELS, Permission
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
@@ -48,7 +47,7 @@ _CERTIFICATE: Final = click.option(
 )
 _STILL_OPEN: Final = (
     "everybody can still read and write all files without signing in, now also from other machines, "
-    "until you run bin/fs users remove anyone"
+    "until you run quintet-fs users remove anyone"
 )
 _KEEP_OLD: Final = click.option(
     "--keep-old",
@@ -188,13 +187,13 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
             if _exists_already(cluster, name, chosen, permissions):
                 return
             if error.reason is Reason.USER_EXISTS:
-                advice = as_typed("change these with bin/fs users token and bin/fs users change")
+                advice = "change these with quintet-fs users token and quintet-fs users change"
                 fail(f"{error}, with another token or other permissions: {advice}")
             raise
     if token and chosen is None:
         print(token)
     if is_first:
-        warn(as_typed(_STILL_OPEN))
+        warn(_STILL_OPEN)
 
 
 def _chosen_token(file: str | None, *, certificate: bool) -> str | None:
@@ -207,7 +206,7 @@ def _check_first_user(client: Client, name: str, permissions: dict[str, Any]) ->
     """Return whether the cluster has no users yet. If so, exit unless the new one is an admin of all files."""
     is_first = not client.users.list()
     if is_first and b"" not in permissions["admin"]:
-        how = as_typed(f"bin/fs users add {shlex.quote(name)} --admin ''")
+        how = f"quintet-fs users add {shlex.quote(name)} --admin ''"
         fail(f"the first user has to be an admin of all files: {how}")
     return is_first
 
@@ -271,7 +270,7 @@ def set_user(
     elif generated:
         print(plan.new_token)
     if is_first:
-        warn(as_typed(_STILL_OPEN))
+        warn(_STILL_OPEN)
 
 
 def _as_stored(client: Client, name: str, permissions: dict[str, Any]) -> tuple[Permission, ...]:
@@ -353,7 +352,7 @@ def _update_own_login(cluster: ClusterAccess, name: str, new: str) -> None:
             cluster.update_login(cluster.login._replace(token=new))
         except (OSError, ValueError) as error:
             why = f"the token was replaced, but the stored login still has the old one ({error})"
-            fail(as_typed(f"{why}: run bin/fs login again"), Exit.PARTLY_DONE)
+            fail(f"{why}: run quintet-fs login again", Exit.PARTLY_DONE)
 
 
 @users.command()

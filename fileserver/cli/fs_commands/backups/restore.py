@@ -180,14 +180,16 @@ def _why_not_new(error: NotEmpty) -> str:
 def _tell_of_outcome(restored: Backup) -> None:
     if restored.was_restored_before:
         warn("nothing was changed: an earlier run finished restoring this backup, with the following result")
-        warn("users and rules may have changed since then: to review the current permissions, run bin/fs users")
+        warn("users and rules may have changed since then: to review the current permissions, run quintet-fs users")
     else:
         _tell_of_access(restored.settings)
 
 
 def _fail_as_unreadable(name: str, file: str, error: OSError) -> NoReturn:
     if isinstance(error, FileNotFoundError) and file != "-" and not Path(file).exists():
-        advice = "restore reads a backup on this machine; to bring back a file of the cluster, see bin/fs undo --help"
+        advice = (
+            "restore reads a backup on this machine; to bring back a file of the cluster, see quintet-fs undo --help"
+        )
         fail(f"{name}: {error.strerror}: {advice}", Exit.NO_SUCH_FILE)
     advice = ": run this with sudo" if isinstance(error, PermissionError) else ""
     fail(f"{name}: {error.strerror}{advice}")
@@ -222,7 +224,7 @@ def _tell_of_access(settings: ClusterSettings) -> None:
     public = public_permissions(settings)
     if admins := [name.decode(errors="replace") for name, own in given.items() if ADMIN in dict(own)]:
         warn(f"the admins are now: {', '.join(admins)}")
-        warn("users, tokens and keys that were removed or replaced after the backup work again: check bin/fs users")
+        warn("users, tokens and keys that were removed or replaced after the backup work again: check quintet-fs users")
     if admins or public:
         allowed = _listed(public)
         warn(f"without signing in, anyone may: {allowed}" if public else "without signing in, anyone may do nothing")
@@ -231,13 +233,13 @@ def _tell_of_access(settings: ClusterSettings) -> None:
 def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
     """Say what the backup didn't contain, and what to do about each part."""
     users = restored.settings.users
-    set_key = "set each again with bin/fs users key NAME --from FILE, or omit --from for a new one"
+    set_key = "set each again with quintet-fs users key NAME --from FILE, or omit --from for a new one"
     if names := [user.name.decode(errors="replace") for user in users if user.awaits_key]:
         warn(f"to do: without --with-keys, the backup lacks the S3 keys of {', '.join(names)}: {set_key}")
     elif users and restored.dump_format < WITH_OMITTED_KEYS and not any(user.key for user in users):
         warn(f"to do: the backup has no S3 keys, which only --with-keys saves: if any user had one, {set_key}")
     if restored.settings.members_restricted:
-        warn("the members are restricted: for a join token, run sudo bin/fs members invite on a server's machine")
+        warn("the members are restricted: for a join token, run sudo quintet-fs members invite on a server's machine")
     if uses_tls:
         warn("to do: backups don't contain the CA: if this cluster has a new one, give its ca.pem to all clients")
     warn("to do: backups don't contain cluster.json: repeat your changes on each server, such as a move to port 443")
@@ -266,8 +268,8 @@ def _warn_if_signed_out(cluster: ClusterAccess, settings: ClusterSettings) -> No
             client.status()
         except DeniedError:
             # The old cluster's token works too, but shouldn't be sent to a staging copy.
-            renew = "run bin/fs --user operator users token NAME on one of its servers"
-            use = "run bin/fs login again" if cluster.login else "sign in"
+            renew = "run quintet-fs --user operator users token NAME on one of its servers"
+            use = "run quintet-fs login again" if cluster.login else "sign in"
             warn(
                 f"the backup's users have replaced {user}: to give an admin a token for only this cluster, "
                 f"{renew}, and {use} with it"

@@ -69,7 +69,7 @@ def share(cluster: ClusterAccess, name: str, expires: int, endpoint: str | None,
 
 
 def _tell_of_key(user: str) -> None:
-    revoke = f"bin/fs users revoke {shlex.quote(user)}"
+    revoke = f"quintet-fs users revoke {shlex.quote(user)}"
     warn(f"this has created an S3 key with all permissions of {user}; {revoke} revokes it and its links")
 
 

@@ -55,9 +55,9 @@ from fileserver.protocol.fields import NOBODY
 
 _EXAMPLES: Final = """\b
 Examples:
-  bin/fs log photos/ --since 2h                     find the first bad change
-  bin/fs undo photos/ --since 1207 --by cleanup -n  see what would happen
-  bin/fs undo photos/ --since 2h --only-deletes     bring back deleted files
+  quintet-fs log photos/ --since 2h                     find the first bad change
+  quintet-fs undo photos/ --since 1207 --by cleanup -n  see what would happen
+  quintet-fs undo photos/ --since 2h --only-deletes     bring back deleted files
 """
 
 

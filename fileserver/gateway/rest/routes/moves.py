@@ -22,7 +22,6 @@ from fileserver.gateway.rest.routes import folders
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.host.process.programs import as_typed
 from fileserver.model.commands import ANY_VERSION, Check, Copy, Rename
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
@@ -45,7 +44,7 @@ async def copy(request: Request, upstream: Upstream) -> Response:
     target = _target(request, name)
     if name.endswith(b"/"):
         raise Problem(
-            HTTPStatus.BAD_REQUEST, as_typed("COPY takes one file; copy the files of a folder, or use bin/fs cp -r")
+            HTTPStatus.BAD_REQUEST, "COPY takes one file; copy the files of a folder, or use quintet-fs cp -r"
         )
     upstream.author = author(request)
     return await _transfer(request, upstream, Copy(name, target))

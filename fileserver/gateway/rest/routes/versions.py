@@ -47,7 +47,6 @@ from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.rest.undo_session import TooManyFiles, UndoSession, describe_inverses
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.host.process.programs import as_typed
 from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Instant, Version
@@ -208,8 +207,9 @@ def _patterns(given: Mapping[str, bytes]) -> str:
     text = given.get("exclude", b"")
     lines = re.split(rb"\r?\n|\r(?!\])", text.rstrip(b"\r\n"))  # A carriage return before ] is part of a pattern.
     if len(lines) > _PATTERNS_MAX or max(map(len, lines)) > _PATTERN_BYTES_MAX:
-        why = f"exclude is limited to {_PATTERNS_MAX} lines of {_PATTERN_BYTES_MAX} bytes; use bin/fs revert -r instead"
-        raise Problem(HTTPStatus.BAD_REQUEST, as_typed(why))
+        limit = f"{_PATTERNS_MAX} lines of {_PATTERN_BYTES_MAX} bytes"
+        why = f"exclude is limited to {limit}; use quintet-fs revert -r instead"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
     return text.decode(errors="replace")
 
 

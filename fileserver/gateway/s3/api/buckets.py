@@ -80,7 +80,7 @@ async def list_buckets(call: S3Call) -> Response:
         why = (
             f"This request has {meant_for_objects}, so it lists objects, but it names no bucket. If the bucket is in "
             "the host name, that whole name is one of the cluster's own: use path-style addresses, or remove the name "
-            "from http_hosts or with bin/fs domain NAME --off."
+            "from http_hosts or with quintet-fs domain NAME --off."
         )
         raise S3Error("InvalidRequest", why)
     prefix = query.get("prefix", "")

@@ -17,7 +17,6 @@ from fileserver.gateway.s3.api.subresources import bucket_settings
 from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, flags_in
 from fileserver.gateway.s3.api.subresources.settings import confirm, require_target
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import GET, LIST
 from fileserver.model.queries import MayWrite
 from fileserver.model.s3.buckets import BucketSettings
@@ -53,7 +52,7 @@ def _refusal(call: S3Call, acl: str, settings: BucketSettings) -> S3Error | None
     if settings.documents.get(OWNERSHIP) == _ENFORCED:
         return S3Error("AccessControlListNotSupported", f"The bucket has {_ENFORCED}. Leave out the ACL.")
     if acl != _PUBLIC_READ:
-        why = as_typed("The only ACLs are private and public-read. Give other permissions with bin/fs users.")
+        why = "The only ACLs are private and public-read. Give other permissions with quintet-fs users."
         return S3Error("NotImplemented", why, Header=HEADER)
     if target.key:
         level = GET

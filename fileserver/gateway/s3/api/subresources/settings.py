@@ -38,7 +38,7 @@ _DOCUMENTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     "object annotation": ("ListObjectAnnotationsOutput", {"AnnotationCount": "0"}),
 }
 """The root and the fields of the settings that have a default."""
-_ADVICE: Final = {"bucket notification": " Post events to a URL with bin/fs notify instead."}
+_ADVICE: Final = {"bucket notification": " Post events to a URL with quintet-fs notify instead."}
 READABLE: Final = (*_ERRORS, *_DOCUMENTS)
 WRITABLE: Final = (*_DOCUMENTS,)
 DELETABLE: Final = (*_ERRORS,)
