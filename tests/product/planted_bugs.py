@@ -269,7 +269,7 @@ BUGS = {
     "restore-skips-a-file-and-succeeds": Bug("c837eeb0", "backups", "has left",
         "cli/fs_commands/backups/restore_only.py", 'if report.counts["skipped"] or ', "if "),
     "purge-misses-the-old-folder": Bug("5416c32e", "past,folders", "versions remain under",
-        f"{_ADMIN}/purge.py", "if others.names:", "if False:"),
+        f"{_ADMIN}/purge.py", "if others.found:", "if False:"),
     "mount-keeps-sizes-after-restore": Bug("fbb660d2", "backups,locks,costly", "mount|still be read",
         "mount/coherence.py", "self._nodes.start_over()", "pass"),
     "open-files-show-undone-content": Bug("feb9f83f", "backups,locks,costly", "still be read",

@@ -8,13 +8,13 @@ from typing import Final
 
 from fileserver.cli.fs_commands.spelling import exists_now, find_name, is_folder, with_slash
 from fileserver.client import Client, DeniedError
-from fileserver.client.history.former_names import has_earlier_versions
+from fileserver.client.history.all_versions import has_earlier_versions
 from fileserver.client.history.log import newest_events
-from fileserver.client.history.other_names import LISTED_MAX
 from fileserver.client.session import run, versions_in
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListAllVersions
 
+_SEARCHED_CHANGES_MAX: Final = 2000
 _SEARCHED_NAMES_MAX: Final = 100
 """How many files of a deleted folder are looked up in the history, each with a request."""
 
@@ -39,6 +39,7 @@ def was_folder(client: Client, name: bytes) -> bool:
             query = ListAllVersions(1, prefix=prefix)
             if is_folder(client, name) or versions_in(run(client.session.call(query))):
                 return True
-            names = dict.fromkeys(change.name for change in run(newest_events(client.session, prefix, LISTED_MAX)))
+            changes = run(newest_events(client.session, prefix, _SEARCHED_CHANGES_MAX))
+            names = dict.fromkeys(change.name for change in changes)
             return any(has_earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
     return False

@@ -1,16 +1,18 @@
-"""Lists the current and kept versions of a file or a folder, with one request for each page."""
+"""Lists the versions of a file or a folder, with one request for each page."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain, islice, takewhile
 from typing import Final
 
+from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.session import Session, run, versions_in
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions
+from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.model.values import replace
 
 PAGE_VERSIONS: Final = 5000
@@ -25,6 +27,28 @@ def file_versions(session: Session, name: Name) -> Iterator[Version]:
     """Yield one file's current version, kept versions and tombstones, newest first. Raises ClientError."""
     query = ListAllVersions(1, prefix=name, start=name, before=VERSION_MAX - 1)
     return takewhile(lambda each: each.name == name, _paged(session, query))
+
+
+def version_pages(session: Session, name: Name, limit: int) -> Iterator[list[Version]]:
+    """Yield a file's versions, including those in the history, newest first. Raises NoSuchFileError."""
+    before = VERSION_MAX
+    while True:
+        page = versions_in(run(session.call(ListVersions(name, limit, before))))
+        yield page
+        if len(page) < limit:
+            return
+        before = page[-1].file.version
+
+
+def readable_versions(session: Session, name: Name, limit: int = PAGE_VERSIONS) -> Iterator[Version]:
+    """Yield the versions in `version_pages`; none if the file is unknown, or the user may not read it."""
+    with suppress(NoSuchFileError, DeniedError):
+        yield from chain.from_iterable(version_pages(session, name, limit))
+
+
+def has_earlier_versions(session: Session, name: Name) -> bool:
+    """Return whether a file has any earlier version or deletion."""
+    return any(each.kind is not VersionKind.CURRENT for each in readable_versions(session, name, 2))
 
 
 def deleted_files(session: Session, name: Name) -> Iterator[Version] | None:

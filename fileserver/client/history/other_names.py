@@ -1,240 +1,185 @@
 """Finds the other names under which renames have left versions of the files that are about to be purged.
 
 Editors, rsync and ``sed -i`` write a temporary file and rename it, or rename the old file away. The content then stays
-readable under a name that the user has never seen. A file keeps its identity through renames, so that links the names.
-The history doesn't record identities, but a rename also preserves the date and the size.
+readable under a name that the user has never seen. The list of changes has both names of a rename, so the search
+follows each file from rename to rename: back to where it was written, and on to where it has ended.
 
-The result is only a hint, and a purge is the way out of a full disk. So the search starts from the purged versions, has
-a budget, and never fails. It reports whether it has seen everything.
+Once a rename has left the history, the list knows it only from kept versions, which a file lacks under names that have
+no rule or were purged. Its other kept versions still have its identity, so a limited scan for that closes those gaps.
+
+A purge is the way out of a full disk, so the search never fails. It reports whether it has seen everything.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import pairwise, product, starmap
-from typing import Final, NamedTuple, TypeVar
+from functools import cache
+from itertools import filterfalse, islice
+from operator import attrgetter
+from typing import Final, TypeAlias
 
-from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
+from fileserver.client.errors import ClientError, DeniedError
+from fileserver.client.history.all_versions import PAGE_VERSIONS, folder_versions, readable_versions
 from fileserver.client.history.changes import read_part
-from fileserver.client.history.former_names import has_earlier_versions
-from fileserver.client.history.log import events_between, newest_events, truncated_at
-from fileserver.client.session import Session, rule_set_in, run, versions_in
-from fileserver.model.events import Event, EventKind
-from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.client.session import Session, rule_set_in, run
+from fileserver.model.events import EventKind
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version, VersionKind
-from fileserver.model.keeping.undo import UNKNOWN_SOURCE
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, ListedChange
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListChanges, ListRules, ListVersions
+from fileserver.model.queries import ListChanges, ListRules
 
-BUDGET: Final = 10_000
-"""How many versions and changes the search may fetch."""
-LISTED_MAX: Final = 2000
-"""How many it takes from one file or folder."""
-_REQUEST_COST: Final = 10
-"""A request costs about as much as this many more versions or changes."""
-_NAMED_MAX: Final = 100
+NAMES_MAX: Final = 1000
+SCANNED_MAX: Final = PAGE_VERSIONS
+"""How many kept versions are searched for an identity."""
 _EARLIER: Final = (VersionKind.KEPT, VersionKind.RECENT)
-_T = TypeVar("_T")
+_REMOVALS: Final = (EventKind.DELETE, EventKind.EXPIRE)
+_Mark: TypeAlias = int | tuple[int, int]
 
 
-class OtherNames(NamedTuple):
-    """The result of the search."""
+class OtherNames:
+    """A search for the purge of a file, of one of its versions, or of the folder with that name too."""
 
-    names: list[Name]
-    is_complete: bool
+    def __init__(self, session: Session, name: Name, *, recursive: bool = False, version: int | None = None) -> None:
+        self.found: Final[set[Name]] = set()
+        """The names that have earlier versions of the purged files, as far as the user may read them."""
+        self.is_finished = True
+        """False if a request has failed, or if there are too many names."""
+        self.has_unknown_source = False
+        """Whether a file was renamed from a name that is forgotten, or that the user may not read."""
+        self.has_unknown_target = False
+        self.is_scan_cut_short = False
+        folder = name.removesuffix(b"/") + b"/"
+        self._session: Final = session
+        self._name: Final = name
+        self._folder: Final = folder if recursive and not is_too_long(folder) else None
+        self._version: Final = version
+        self._purged: Final[set[_Mark]] = set()
+        self._turns_of: Final = cache(self._list_turns)
+        self._earlier_of: Final = cache(self._list_earlier)
+        self._note_purged_file: Final = cache(self._list_purged)
 
+    def search(self) -> None:
+        """Fill in the public attributes. Call this before the purge, which removes the traces of renames."""
+        try:
+            self._search()
+        except ClientError:
+            self.is_finished = False
 
-def other_names(session: Session, name: Name, *, recursive: bool, version: int | None = None) -> OtherNames:
-    """Return the names that the user can see, and that have earlier versions of this file or of this folder's files."""
-    folder = name.removesuffix(b"/") + b"/"
-    search = _Search(session, name, folder if recursive and not is_too_long(folder) else None)
-    try:
-        search.run(version)
-    except (ClientError, _BudgetError):
-        search.is_complete = False
-    return OtherNames(sorted(each for each in search.found if not search.is_purged(each)), search.is_complete)
+    def _search(self) -> None:
+        subjects = sorted({self._name, self._folder or self._name})
+        renames = [each for subject in subjects for each in self._turns_of(subject) if each.other_name is not None]
+        for rename in renames:
+            if len(self.found) >= NAMES_MAX:
+                self.is_finished = False
+                return
+            self._follow(rename)
+        self._scan(renames)
+        self._spread()
 
-
-def renamed_across(session: Session, name: Name, *, recursive: bool, version: int | None = None) -> OtherNames:
-    """Complete a search that was cut short, from the renames among all known changes of a file or folder.
-
-    This takes about as long as the purge itself, however many versions other folders have.
-    """
-    folder = name.removesuffix(b"/") + b"/"
-    subjects = [name, folder] if recursive and not is_too_long(folder) else [name]
-    found: list[Name] = []
-    seen = {name, UNKNOWN_SOURCE}
-    try:
-        for other in _renames_of(session, dict.fromkeys(subjects)):
-            if other in seen or (recursive and other.startswith(folder)):
-                continue
-            if len(found) == _NAMED_MAX:
-                return OtherNames(sorted(found), is_complete=False)
-            seen.add(other)
-            if has_earlier_versions(session, other) and (version is None or _may_share(session, name, version, other)):
-                found.append(other)
-    except ClientError:
-        return OtherNames(sorted(found), is_complete=False)
-    return OtherNames(sorted(found), is_complete=True)
-
-
-def _may_share(session: Session, name: Name, version: int, other: Name) -> bool:
-    """Return whether one version of a file may also be an earlier version of another name."""
-    own = versions_in(run(session.call(ListVersions(name, 1, min(version + 1, VERSION_MAX)))))
-    theirs = versions_in(run(session.call(ListVersions(other, LISTED_MAX))))
-    purged = [each.file for each in own if not each.is_deletion]
-    earlier = [each.file for each in theirs if each.kind in _EARLIER]
-    return len(theirs) == LISTED_MAX or any(starmap(_is_same_file, product(purged, earlier)))
-
-
-def _is_same_file(one: File, other: File) -> bool:
-    return one.identity == other.identity or (one.modified_us, one.size) == (other.modified_us, other.size)
-
-
-def _renames_of(session: Session, subjects: Iterable[Name]) -> Iterator[Name]:
-    """Yield the other name of each rename from or to some files or folders."""
-    for subject in subjects:
-        query: ListChanges | None = ListChanges(name=subject)
-        while query is not None:
-            changes, _, query = run(read_part(session, query))
-            yield from (each.other_name for each in changes if each.other_name is not None)
-
-
-class _BudgetError(Exception):
-    """The search has used up its budget."""
-
-
-class _Search:
-    def __init__(self, session: Session, name: Name, folder: Name | None) -> None:
-        self.found: set[Name] = set()
-        self.is_complete = True
-        self._session = session
-        self._name = name
-        self._folder = folder
-        self._budget = BUDGET
-        self._oldest = 1
-        self._plain_deletions: set[int] = set()  # The history shows that these are no part of a rename.
-
-    def is_purged(self, name: Name) -> bool:
+    def _is_purged(self, name: Name) -> bool:
         return name == self._name or (self._folder is not None and name.startswith(self._folder))
 
-    def run(self, version: int | None) -> None:
-        self._oldest = max(run(truncated_at(self._session, self._name)), 1)
-        own = [*self._versions_of(self._name)]
-        changes = {each.id for each in own}
-        if self._folder is not None:
-            own += self._versions_under(self._folder)
-            events = self._limited(run(newest_events(self._session, self._folder, LISTED_MAX)))
-            changes |= {event.version for event in events}
-        linked = self._linked_names(changes)
-        outside = {each for each in linked if not self.is_purged(each)}
-        for name in sorted(linked - outside - {self._name}):
-            own += self._versions_of(name)
-        chosen = [each for each in own if version in (None, each.id, each.file.version)]
-        purged = [each.file for each in chosen if not each.is_deletion]
-        dates_and_sizes = {(file.modified_us, file.size) for file in purged}
-        self._search_history(outside, dates_and_sizes)
-        if any(map(self._may_be_rename, own)):
-            in_history = set(self.found)
-            self._search_kept({file.identity for file in purged})
-            self._search_history(self.found - in_history, dates_and_sizes)
-
-    def _may_be_rename(self, version: Version) -> bool:
-        if version.is_deletion:
-            return version.id not in self._plain_deletions
-        return bool(version.file.renamed_us)
-
-    def _search_history(self, candidates: set[Name], dates_and_sizes: set[tuple[int, int]]) -> None:
-        """Find the candidates that have had a purged file, and follow their own renames."""
-        seen = set(candidates)
-        pending = sorted(candidates)
-        while pending:
-            name = pending.pop()
-            versions = () if self.is_purged(name) else self._versions_of(name)
-            earlier = [each.file for each in versions if each.kind in _EARLIER]
-            if any((file.modified_us, file.size) in dates_and_sizes for file in earlier):
-                self.found.add(name)
-                further = self._linked_names(each.id for each in versions) - seen
-                seen |= further
-                pending += sorted(further)
-
-    def _linked_names(self, changes: Iterable[int]) -> set[Name]:
-        """Return both ends of the changes that may be renames, which the history shows as a write and a deletion."""
-        wanted = {change for change in changes if change >= self._oldest}
-        names: set[Name] = set()
-        for first, second in self._adjacent_events(wanted):
-            if first.clock_us != second.clock_us or second.kind is not EventKind.DELETE:
-                self._plain_deletions.add(second.version)
-            elif first.kind is EventKind.WRITE and wanted & {first.version, second.version}:
-                ends = {first.name, second.name}
-                if not all(map(self.is_purged, ends)):
-                    names |= ends
-        return names
-
-    def _adjacent_events(self, changes: set[int]) -> Iterator[tuple[Event, Event]]:
-        """Yield the pairs of events around the newest changes. Leave half of the budget for following them up."""
-        reserved = self._budget // 2
-        for first, last in reversed(_spans(sorted(changes))):
-            if self._budget < reserved:
-                self.is_complete = False
+    def _follow(self, first: ListedChange) -> None:
+        """Follow a file away from its purged name: forwards from a rename's deletion, and backwards from its write."""
+        is_forwards = first.kind is EventKind.DELETE
+        rename: ListedChange | None = first
+        while rename is not None and rename.kind is first.kind and (other := rename.other_name) is not None:
+            if other in (UNKNOWN_SOURCE, rename.name):  # The file may have come back from a forgotten name.
+                self.has_unknown_source |= not is_forwards
+                self.has_unknown_target |= is_forwards
                 return
-            self._spend(last - first)
-            yield from pairwise(run(events_between(self._session, b"", max(first - 1, self._oldest), last + 1)))
+            if self._is_purged(other):
+                return
+            self._note_purged_file(first.name)
+            oldest, marks = self._earlier_of(other)
+            is_past = not is_forwards and self._version is None and 0 < oldest < rename.version
+            if is_past or not marks.isdisjoint(self._purged):
+                self.found.add(other)
+            turns = self._turns_of(other)
+            place = bisect_left(turns, rename.version, key=attrgetter("version"))
+            before = turns[place - 1] if place else None
+            after = turns[place] if place < len(turns) else None
+            if is_forwards and (before is None or before.other_name != rename.name):
+                self.has_unknown_target = True  # Beyond the history, the list may skip to a later name of the file.
+            rename = after if is_forwards else before
 
-    def _search_kept(self, identities: set[int]) -> None:
-        """Search the rules for files. If they have too many versions, also search where temporary files usually are."""
+    def _spread(self) -> None:
+        """Check all renames of the found names. A swap deletes nothing, so `_follow` can't see a file leave."""
+        pending = sorted(self.found)
+        checked = set(pending)
+        while pending and len(checked) < NAMES_MAX:
+            others = {each.other_name for each in self._turns_of(pending.pop()) if each.other_name} - checked
+            for other in sorted(filterfalse(self._is_purged, others))[:NAMES_MAX]:
+                checked.add(other)
+                _, marks = self._earlier_of(other)
+                if not marks.isdisjoint(self._purged):
+                    self.found.add(other)
+                    pending.append(other)
+        self.is_finished &= len(checked) < NAMES_MAX
+
+    def _list_turns(self, subject: Name) -> list[ListedChange]:
+        """Return the renames and deletions of a file or folder, oldest first. Between those, a name has one file."""
+        turns: list[ListedChange] = []
+        query: ListChanges | None = ListChanges(name=subject)
+        with suppress(DeniedError):
+            while query is not None:
+                changes, _, query = run(read_part(self._session, query))
+                turns += (each for each in changes if each.other_name is not None or each.kind in _REMOVALS)
+        # The name of a folder's marker selects the whole folder.
+        return [each for each in turns if subject in (each.name, self._folder)]
+
+    def _list_earlier(self, name: Name) -> tuple[int, set[_Mark]]:
+        """Return the number of a file's oldest earlier version, or 0, and the marks of all earlier versions."""
+        earlier = [each for each in readable_versions(self._session, name) if each.kind in _EARLIER]
+        return min((each.id for each in earlier), default=0), {mark for each in earlier for mark in _marks(each.file)}
+
+    def _list_purged(self, name: Name) -> list[Version]:
+        return self._note_purged(readable_versions(self._session, name))
+
+    def _note_purged(self, versions: Iterable[Version]) -> list[Version]:
+        chosen = [it for it in versions if not it.is_deletion and self._version in (None, it.id, it.file.version)]
+        self._purged.update(mark for each in chosen for mark in _marks(each.file))
+        return chosen
+
+    def _scan(self, renames: list[ListedChange]) -> None:
+        """Search the kept versions for the purged files."""
+        own = [*self._note_purged_file(self._name)]
+        if self._folder is not None:
+            own += self._note_purged(self._limited(folder_versions(self._session, self._folder)))
+        arrived = {each.name for each in renames if each.kind is not EventKind.DELETE}
+        self.has_unknown_source |= any(each.file.renamed_us and each.name not in arrived for each in own)
+        kept = self._limited(self._under_rules())
+        if self.is_scan_cut_short:  # Temporary files are usually beside their file, and often named after it.
+            parent, slash, base = self._name.removesuffix(b"/").rpartition(b"/")
+            for prefix in filterfalse(is_too_long, (parent + slash + start for start in (b"." + base, base, b""))):
+                kept += self._limited(folder_versions(self._session, prefix))
+        for each in kept:
+            identity, date_and_size = _marks(each.file)
+            was_renamed = each.is_moved or each.file.renamed_us  # Files from one transaction share their date too.
+            is_same = identity in self._purged or (was_renamed and date_and_size in self._purged)
+            if is_same and each.kind is VersionKind.KEPT and not self._is_purged(each.name):
+                self.found.add(each.name)
+
+    def _under_rules(self) -> Iterator[Version]:
         rules = rule_set_in(run(self._session.call(ListRules(b"")))).rules
         outermost: list[Name] = []
         for prefix in sorted(rule.prefix for rule in rules):
             if not outermost or not prefix.startswith(outermost[-1]):
                 outermost.append(prefix)
-        parent, slash, base = self._name.removesuffix(b"/").rpartition(b"/")
-        nearby = [parent + slash + start for start in (b"." + base, base, b"")]
         for prefix in sorted(outermost, key=self._name.startswith, reverse=True):
-            if not self._search_under(prefix, identities):
-                for each in nearby:
-                    if each.startswith(prefix) and each != prefix and not is_too_long(each):
-                        self._search_under(each, identities)
+            yield from folder_versions(self._session, prefix)
 
-    def _search_under(self, prefix: Name, identities: set[int]) -> bool:
-        """Return whether all versions with the prefix were searched."""
-        versions = self._versions_under(prefix)
-        self.found |= {it.name for it in versions if it.kind is VersionKind.KEPT and it.file.identity in identities}
-        return len(versions) < LISTED_MAX
-
-    def _versions_of(self, name: Name) -> Sequence[Version]:
-        return self._listed(ListVersions(name, LISTED_MAX))
-
-    def _versions_under(self, prefix: Name) -> Sequence[Version]:
-        return self._listed(ListAllVersions(LISTED_MAX, prefix=prefix))
-
-    def _listed(self, query: ListVersions | ListAllVersions) -> Sequence[Version]:
-        versions: Sequence[Version] = ()
-        with suppress(NoSuchFileError, DeniedError):
-            versions = versions_in(run(self._session.call(query)))
-        return self._limited(versions)
-
-    def _limited(self, items: Sequence[_T]) -> Sequence[_T]:
-        self._spend(len(items))
-        if len(items) >= LISTED_MAX:
-            self.is_complete = False
-        return items
-
-    def _spend(self, items: int) -> None:
-        if self._budget <= 0:
-            raise _BudgetError
-        self._budget -= _REQUEST_COST + items
+    def _limited(self, versions: Iterator[Version]) -> list[Version]:
+        some: list[Version] = []
+        with suppress(DeniedError):
+            some += islice(versions, SCANNED_MAX)
+        self.is_scan_cut_short |= len(some) == SCANNED_MAX
+        return some
 
 
-def _spans(versions: Sequence[int]) -> list[tuple[int, int]]:
-    """Join ascending versions that are cheaper to fetch in one request. Return the first and last of each span."""
-    spans: list[tuple[int, int]] = []
-    for version in versions:
-        if spans:
-            first, last = spans[-1]
-            if version - last <= _REQUEST_COST and version - first < LISTED_MAX:
-                spans[-1] = first, version
-                continue
-        spans.append((version, version))
-    return spans
+def _marks(file: File) -> tuple[int, tuple[int, int]]:
+    """Return what a rename preserves. The history doesn't record identities, so there only the date and size help."""
+    return file.identity, (file.modified_us, file.size)

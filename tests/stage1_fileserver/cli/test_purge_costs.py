@@ -1,5 +1,7 @@
 """``purge`` fetches a bounded amount for its hints, and works without them."""
 
+from itertools import pairwise
+
 import pytest
 
 from fileserver.client import Client, NotAppliedError
@@ -22,6 +24,7 @@ class CountingSession:
         reply = await self._session.call(query)
         for page in reply if isinstance(reply, list) else ():
             self.items += len(getattr(page, "events", ())) + len(getattr(page, "versions", ()))
+            self.items += len(getattr(page, "changes", ()))
         return reply
 
 
@@ -29,6 +32,12 @@ class CountingSession:
 def client(alone):
     with Client([alone]) as client:
         yield client
+
+
+def search(session, name, **options):
+    others = other_names.OtherNames(session, name, **options)
+    others.search()
+    return sorted(others.found), others.is_finished
 
 
 def churn(client):
@@ -48,7 +57,7 @@ def test_other_changes_are_not_fetched(client, name, found):
     save(client)
     churn(client)
     session = CountingSession(client.session)
-    assert other_names.other_names(session, name, recursive=not found) == (found, True)
+    assert search(session, name, recursive=not found) == (found, True)
     assert session.items < 30
 
 
@@ -56,9 +65,10 @@ def test_a_search_among_many_kept_versions_is_bounded(fs, client):
     client.keep("")
     save(client)
     churn(client)
+    churn(client)
     session = CountingSession(client.session)
-    assert other_names.other_names(session, b"conf/password", recursive=False) == ([b"conf/.password.tmp"], False)
-    assert session.items < other_names.LISTED_MAX + 30
+    assert search(session, b"conf/password", recursive=False) == ([b"conf/.password.tmp"], True)
+    assert session.items < other_names.SCANNED_MAX + 30
     done = fs("purge", "conf/password")
     assert (done.returncode, b"purge conf/.password.tmp" in done.stderr) == (5, True)
 
@@ -94,20 +104,58 @@ def test_the_purge_of_one_version_ignores_the_renames_of_other_versions(fs, clie
 def test_a_failed_list_of_renames_counts_as_incomplete(client):
     save(client)
     failing = CountingSession(client.session, 0)
-    assert other_names.renamed_across(failing, b"conf", recursive=True) == ([], False)
+    assert search(failing, b"conf", recursive=True) == ([], False)
 
 
-def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file():
+@pytest.mark.parametrize(("prefix", "is_named"), [("conf/", True), ("z/", True), ("other/", False)])
+def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file(prefix, is_named):
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
-        client.keep("")
-        client.write("z/draft", "leaked")
-        client.rename("z/draft", "conf/password")
+        for folder in "a-busy/", "conf/", "z/":
+            client.keep(folder)
+        client.write(f"{prefix}draft", "leaked")
+        client.rename(f"{prefix}draft", "conf/password")
         client.write("conf/password", "clean")
         churn(client)
         churn(client)
         purge = "fs", "--servers", server.servers[0], "purge"
-        assert [invoke(*purge, "conf/password").returncode for _ in range(2)] == [5, 0]
+        first, second = (invoke(*purge, "conf/password") for _ in range(2))
+        assert (first.returncode, second.returncode) == (5, 0)
+        assert (f"purge {prefix}draft" if is_named else "may be incomplete").encode() in first.stderr
         assert invoke(*purge, "-r", "a-busy/").returncode == 0
+
+
+def test_a_backup_beside_the_file_is_found_among_many_kept_versions():
+    with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        client.keep("")
+        client.write("password", "leaked")
+        client.rename("password", "password~")
+        client.write("password~", "clean")
+        churn(client)
+        churn(client)
+        assert search(client.session, b"password") == ([b"password~"], True)
+
+
+def test_the_search_ends_if_a_file_has_come_back_from_a_name_without_a_rule():
+    with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        client.keep("kept/")
+        client.write("kept/a", "leaked")
+        for name, target in pairwise(("kept/a", "kept/b", "away", "kept/b")):
+            client.rename(name, target)
+        assert search(client.session, b"kept/a") == ([b"kept/b"], True)
+
+
+def test_the_search_ends_if_a_marker_has_moved_to_its_parent_folder(client):
+    client.write("a/b/", "")
+    client.rename("a/b/", "a/")
+    assert search(client.session, b"a/b", recursive=True) == ([], True)
+
+
+def test_a_search_with_too_many_names_is_unfinished(client, monkeypatch):
+    monkeypatch.setattr(other_names, "NAMES_MAX", 2)
+    for name in "a", "b", "c":
+        client.write(name, name)
+        client.rename(name, "file")
+    assert search(client.session, b"file") == ([b"a", b"b"], False)
 
 
 @pytest.mark.parametrize("has_rule", [True, False])
@@ -123,7 +171,7 @@ def test_a_purge_succeeds_only_once_the_temporary_name_is_purged_too(fs, client,
 
 def test_a_failed_search_raises_nothing(client):
     save(client)
-    assert other_names.other_names(CountingSession(client.session, 2), b"conf/password", recursive=False) == ([], False)
+    assert search(CountingSession(client.session, 2), b"conf/password", recursive=False) == ([], False)
 
 
 def test_the_newest_events_are_found_across_requests(client):

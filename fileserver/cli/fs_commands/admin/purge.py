@@ -4,34 +4,24 @@ from __future__ import annotations
 
 import shlex
 import sys
-from contextlib import suppress
 from typing import Final
 
 import click
 
 from fileserver.cli.common import PlainNumber, fail, warn
-from fileserver.cli.fs_commands.admin.rule_changes import (
-    counted,
-)
+from fileserver.cli.fs_commands.admin.rule_changes import counted
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.past_names import find_past_name, was_folder
 from fileserver.cli.fs_commands.spelling import shown, with_slash
-from fileserver.client import BadRequestError, Client, ClientError, NoSuchFileError
-from fileserver.client.history.former_names import (
-    earlier_versions,
-    former_name,
-    former_name_outside,
-    has_earlier_versions,
-    last_rename,
-)
-from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names, renamed_across
-from fileserver.client.session import run, versions_in
+from fileserver.client import BadRequestError, Client, NoSuchFileError
+from fileserver.client.history.all_versions import readable_versions
+from fileserver.client.history.other_names import OtherNames
 from fileserver.host.process.exit_status import Exit
+from fileserver.model.keeping.kept import VersionKind
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListVersions
 
 _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
 """Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
@@ -60,52 +50,24 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     cluster.act_as_admin()
     with cluster.connected() as client:
         encoded = find_past_name(client, name, changes=True)
-        # The purge removes the traces of a rename.
-        others = other_names(client.session, encoded, recursive=recursive, version=version)
-        is_cut_short = not others.is_complete
-        if is_cut_short:
-            rest = renamed_across(client.session, encoded, recursive=recursive, version=version)
-            others = OtherNames(sorted({*others.names, *rest.names}), rest.is_complete)
-        is_unfinished = not others.is_complete
-        has_unknown_name = False
-        if version is None:
-            others, has_unknown_name = _with_former_names(client, encoded, others, recursive=recursive)
+        others = OtherNames(client.session, encoded, recursive=recursive, version=version)
+        others.search()
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
-    for other in others.names:
+    for other in sorted(others.found):
         text = shown(other.decode("utf-8", "replace"), sys.stderr)
         warn(f"a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command_line('purge', text)}")
-    if not others.is_complete:
+    if others.has_unknown_source or others.has_unknown_target or not others.is_finished:
         warn("warning: the search for renames was cut short: if these files have had other names, purge those too")
-    if others.names:
-        fail(
-            f"the purge is incomplete: versions remain under {counted(len(others.names), 'other name')}",
-            Exit.PARTLY_DONE,
-        )
-    if is_unfinished:
+    if others.found:
+        names = counted(len(others.found), "other name")
+        fail(f"the purge is incomplete: versions remain under {names}", Exit.PARTLY_DONE)
+    if not others.is_finished:
         fail("the purge may be incomplete: other names may still have versions", Exit.PARTLY_DONE)
     # A purge with nothing to remove is no failure, or this file could never be purged with success.
-    if is_cut_short and has_unknown_name and count:
+    has_purged_file = count and not recursive and version is None
+    if others.has_unknown_source and others.is_scan_cut_short and has_purged_file:
         fail("the purge may be incomplete: the file was renamed, and its former name wasn't found", Exit.PARTLY_DONE)
-
-
-def _with_former_names(client: Client, name: bytes, others: OtherNames, *, recursive: bool) -> tuple[OtherNames, bool]:
-    """Add the name before the last rename if it has any versions, and one such name for the files of a folder.
-
-    Also return whether the file was renamed from a name that is unknown.
-    """
-    names = {*others.names}
-    has_unknown_name = False
-    if recursive and (outside := former_name_outside(client.session, with_slash(name))):
-        names.add(outside)
-    with suppress(ClientError):
-        if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name, LISTED_MAX))))):
-            former = former_name(client.session, renamed)
-            if former is None:
-                has_unknown_name = True
-            elif has_earlier_versions(client.session, former):
-                names.add(former)
-    return OtherNames(sorted(names), others.is_complete and not has_unknown_name), has_unknown_name
 
 
 def _purge_version(client: Client, name: bytes, version: int) -> int:
@@ -122,7 +84,8 @@ def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     if recursive and was_folder(client, name):
         return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):
-        earlier = earlier_versions(client.session, name)
+        # The servers don't count the versions that they purge from the history.
+        earlier = sum(each.kind is not VersionKind.CURRENT for each in readable_versions(client.session, name))
         count = client.purge(name) or earlier
         if count or client.exists(name):
             return count

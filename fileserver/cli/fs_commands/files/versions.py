@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from contextlib import suppress
 
 import click
 
@@ -18,13 +19,14 @@ from fileserver.cli.fs_commands.json_output import JSON, print_file_json
 from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import Client
-from fileserver.client.history.former_names import former_name, last_rename
+from fileserver.client import Client, ClientError
+from fileserver.client.history.all_versions import version_pages
+from fileserver.client.history.changes import read_part
 from fileserver.client.results import local_date
-from fileserver.client.session import run, versions_in
-from fileserver.model.files import VERSION_MAX, date_of
+from fileserver.client.session import run
+from fileserver.model.files import date_of
 from fileserver.model.keeping.kept import NO_FATE, Version, VersionKind
-from fileserver.model.queries import ListVersions
+from fileserver.model.queries import ListChanges
 from fileserver.protocol.details import format_date
 
 _NOBODY = "-"
@@ -50,7 +52,7 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     noted: list[Version] = []
     fate_count = 0
     with cluster.connected() as client:
-        for number, page in enumerate(_version_pages(client, find_past_name(client, name))):
+        for number, page in enumerate(version_pages(client.session, find_past_name(client, name), _PAGE_VERSIONS)):
             if is_table and not number:
                 click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
             for each in page:
@@ -59,11 +61,11 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
                 else:
                     _print_version(each, is_table=is_table)
             sys.stdout.buffer.flush()
-            renamed = last_rename([renamed, *page] if renamed else page)
+            renamed = _last_rename([renamed, *page] if renamed else page)
             with_fates = [each for each in page if each.fate is not NO_FATE]
             noted += with_fates[: _NOTED_FATES_MAX - len(noted)]
             fate_count += len(with_fates)
-        former = former_name(client.session, renamed) if renamed else None
+        former = _former_name(client, renamed) if renamed else None
     if not is_table and not as_json:
         _note_fates(noted, fate_count)
     if renamed and former:
@@ -74,15 +76,18 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
         warn(f"version {renamed.id} was renamed; any earlier versions are under its old name, which ls --at shows")
 
 
-def _version_pages(client: Client, name: bytes) -> Iterator[list[Version]]:
-    """Yield a file's versions, newest first, with one request for each page. Raises NoSuchFileError."""
-    before = VERSION_MAX
-    while True:
-        page = versions_in(run(client.session.call(ListVersions(name, _PAGE_VERSIONS, before))))
-        yield page
-        if len(page) < _PAGE_VERSIONS:
-            return
-        before = page[-1].file.version
+def _last_rename(versions: Sequence[Version]) -> Version | None:
+    """Return the version that the last rename made, from a list with the newest first."""
+    renamed = [each for each in versions if each.file.renamed_us and each.id == each.file.version]
+    # Edits keep the date of the rename.
+    return next((each for each in reversed(renamed) if each.file.renamed_us == renamed[0].file.renamed_us), None)
+
+
+def _former_name(client: Client, renamed: Version) -> bytes | None:
+    with suppress(ClientError):
+        part = run(read_part(client.session, ListChanges(first=renamed.id, last=renamed.id, name=renamed.name)))
+        return next((change.other_name for change in part.changes), None)
+    return None
 
 
 def _print_version(version: Version, *, is_table: bool) -> None:
