@@ -90,25 +90,21 @@ class ProtocolClient:
         return bool(data)
 
 
-_connected: Final[list[ProtocolClient]] = []
+_sockets: Final[list[socket.socket]] = []
 
 
 async def connect(port: int, receive_buffer_bytes: int | None = None, address: str = "127.0.0.1") -> ProtocolClient:
     """Connect to a server on this machine, if wished with a small receive buffer, or from another address."""
-    client = trio.socket.socket()
+    _sockets.append(socket.socket())
+    client = trio.socket.from_stdlib_socket(_sockets[-1])
     if receive_buffer_bytes is not None:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer_bytes)
-    try:
-        await client.bind((address, 0))
-        await client.connect(("127.0.0.1", port))
-    except OSError:
-        client.close()
-        raise
-    _connected.append(ProtocolClient(trio.SocketStream(client)))
-    return _connected[-1]
+    await client.bind((address, 0))
+    await client.connect(("127.0.0.1", port))
+    return ProtocolClient(trio.SocketStream(client))
 
 
-async def close_clients() -> None:
-    """Close every client that a test has connected."""
-    while _connected:
-        await trio.aclose_forcefully(_connected.pop().stream)
+def close_clients() -> None:
+    """Close every client that a test has connected. No task may be waiting for one."""
+    while _sockets:
+        _sockets.pop().close()

@@ -26,7 +26,7 @@ LIMITS = Limits(max_file_bytes=1000, max_connections=50)
 async def port(nursery: trio.Nursery) -> AsyncIterator[int]:
     number: int = await nursery.start(lambda task_status: serve_alone(port=0, limits=LIMITS, task_status=task_status))
     yield number
-    await close_clients()
+    close_clients()
 
 
 @pytest.fixture
@@ -219,4 +219,4 @@ async def test_late_requests_are_answered_with_an_error(nursery: trio.Nursery) -
         assert await client.ask(b"read x\r\n") == b"ERR_FILE_NOT_FOUND\r\n"
         serving.cancel_scope.cancel()
     assert await client.reply() == STOPPING
-    await close_clients()
+    close_clients()

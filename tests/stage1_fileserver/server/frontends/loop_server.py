@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
 import trio
@@ -56,12 +57,18 @@ class Server:
 
     async def start(self, nursery: trio.Nursery) -> Server:
         """Serve until the nursery is cancelled."""
-        await nursery.start(self.loop.run)
-        if isinstance(self.backend, AloneBackend):
-            nursery.start_soon(self.loop.run_loop, self.backend.turn, self.backend.deadline_us)
-        else:
-            nursery.start_soon(self.loop.run_loop, lambda: None, lambda: _NEVER_US)
+        await nursery.start(self._serve)
         return self
+
+    async def _serve(self, task_status: trio.TaskStatus[None]) -> None:
+        with closing(self.event_loop):
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self.loop.run)
+                if isinstance(self.backend, AloneBackend):
+                    nursery.start_soon(self.loop.run_loop, self.backend.turn, self.backend.deadline_us)
+                else:
+                    nursery.start_soon(self.loop.run_loop, lambda: None, lambda: _NEVER_US)
+                task_status.started()
 
     async def connect(self, receive_buffer_bytes: int | None = None) -> ProtocolClient:
         return await connect(self.port, receive_buffer_bytes)

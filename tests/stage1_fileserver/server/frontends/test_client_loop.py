@@ -8,7 +8,6 @@ import os
 import socket
 import struct
 import weakref
-from collections.abc import AsyncIterator
 from contextlib import ExitStack
 from random import Random
 from typing import Any
@@ -45,12 +44,6 @@ def poller(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> s
     if request.param == "portable poller":
         monkeypatch.setattr(loop, "make_poller", SelectorPoller)
     return str(request.param)
-
-
-@pytest.fixture(autouse=True)
-async def _clients() -> AsyncIterator[None]:
-    yield
-    await close_clients()
 
 
 @pytest.fixture
@@ -122,7 +115,7 @@ async def test_a_closed_connection_is_freed_without_the_garbage_collector(
     gc.disable()
     try:
         await client.send(rest)
-        await close_clients()
+        close_clients()
         await server.until(lambda: not conversations)
     finally:
         gc.enable()

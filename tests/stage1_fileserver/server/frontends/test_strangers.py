@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -18,19 +17,13 @@ from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import Server
 from tests.stage1_fileserver.server.frontends.tls_tools import connect_with_tls, files
 from tests.support.protocol.sessions import OK, user
-from tests.support.protocol_client import ProtocolClient, close_clients
+from tests.support.protocol_client import ProtocolClient
 
 pytestmark = pytest.mark.full
 
 BUDGET_BYTES = 1 << 20
 BURST_SECONDS = 600
 UNFINISHED = b"write x 100000\r\n" + bytes(90_000)
-
-
-@pytest.fixture(autouse=True)
-async def _clients() -> AsyncIterator[None]:
-    yield
-    await close_clients()
 
 
 async def start(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import AsyncIterator
 
 import pytest
 import trio
@@ -15,7 +14,7 @@ from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from tests.stage1_fileserver.server.frontends.loop_server import Server
-from tests.support.protocol_client import ProtocolClient, close_clients, connect
+from tests.support.protocol_client import ProtocolClient, connect
 
 pytestmark = pytest.mark.full
 
@@ -30,12 +29,6 @@ async def start(nursery: trio.Nursery, limits: Limits | None = None, budget_byte
     server = Server(limits or Limits(max_connections=10), free_bytes=budget_bytes and 8 * budget_bytes)
     server.limit_buffers(65_536, socket.SO_SNDBUF)
     return await server.start(nursery)
-
-
-@pytest.fixture(autouse=True)
-async def _clients() -> AsyncIterator[None]:
-    yield
-    await close_clients()
 
 
 @pytest.fixture

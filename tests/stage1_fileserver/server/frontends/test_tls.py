@@ -6,7 +6,6 @@ import shutil
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,15 +21,9 @@ from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import STOPPING, Server
 from tests.stage1_fileserver.server.frontends.tls_tools import connect_with_tls, files
-from tests.support.protocol_client import close_clients, connect
+from tests.support.protocol_client import connect
 
 pytestmark = pytest.mark.full
-
-
-@pytest.fixture(autouse=True)
-async def _clients() -> AsyncIterator[None]:
-    yield
-    await close_clients()
 
 
 async def start(

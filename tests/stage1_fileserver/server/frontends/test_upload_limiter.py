@@ -2,23 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-
 import pytest
 import trio
 
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.upload_limiter import TURN_SECONDS
 from tests.stage1_fileserver.server.frontends.loop_server import Server
-from tests.support.protocol_client import ProtocolClient, close_clients
+from tests.support.protocol_client import ProtocolClient
 
 pytestmark = pytest.mark.full
-
-
-@pytest.fixture(autouse=True)
-async def _clients() -> AsyncIterator[None]:
-    yield
-    await close_clients()
 
 
 async def begin_upload(server: Server, part: bytes) -> ProtocolClient:

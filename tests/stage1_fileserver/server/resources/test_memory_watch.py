@@ -403,7 +403,7 @@ async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, mo
             await client.ask(request + b"\r\n")
         assert (await client.ask(b"commit\r\n")).startswith(outcome)
     assert await client.ask(b"delete x\r\n") == b"OK\r\n"
-    await close_clients()
+    close_clients()
 
 
 async def test_changes_are_accepted_again_after_scattered_deletes_of_packed_files(
