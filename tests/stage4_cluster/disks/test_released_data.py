@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -24,6 +26,7 @@ from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.support.accounts import set_user, signed_in
 from tests.support.clusters import (
+    QUICK_ELECTIONS,
     ROOT,
     MakeCluster,
     ProcessCluster,
@@ -43,18 +46,17 @@ from tests.support.released_data import ARCHIVES, unpack
 pytestmark = [pytest.mark.in_every_sample, pytest.mark.spread]
 
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
+WITH_OPEN_VERSION = {"QUINTET_UNRELEASED": "1"}
 BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
 BUILDS_OF_0_9 = ["release_0_9", "main_after_0_9"]
 SINCE_0_9 = [*BUILDS_OF_0_9, "release_0_10", "release_0_11", "release_0_12", "release_0_13"]
 SINCE_0_8 = [*BUILDS_OF_0_8, *SINCE_0_9]
-with_and_without_the_open_version = pytest.mark.parametrize(
-    "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
-)
 
 WHENS = (b"before", b"after")
 """Changes are made before a snapshot, and after it."""
 TEST_SECONDS_MAX = 120
 CLOCK_SAVED_EVERY_SECONDS = 1
+SETTINGS = {"snapshot_log_bytes": 300_000, **QUICK_ELECTIONS}
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.partition(".")[0])
@@ -90,6 +92,33 @@ async def test_released_data_opens(make_cluster: MakeCluster, archive: Path) -> 
     await cluster.start()
     assert await date_of_upgrade(cluster, [*files]) == upgraded
     await cluster.same_everywhere()
+
+
+async def upgrade_and_restore(
+    make_cluster: MakeCluster, cluster: ProcessCluster, backup: Path, check: Callable[[ProcessCluster], Awaitable[None]]
+) -> None:
+    """Upgrade a cluster, restore its backup into a new one, and call ``check`` with that.
+
+    This happens without the open cluster version and with it, each time from the directory that the release has left.
+    """
+    await cluster.stop(1)
+    written = shutil.copytree(cluster.place(1), cluster.directory.with_name("written"))
+    cluster.checkout = ROOT
+    for variables in (RELEASED_ONLY, WITH_OPEN_VERSION):
+        print("opening the data with", variables)  # noqa: T201 - pytest shows this for a failure
+        restored = make_cluster(1, **QUICK_ELECTIONS)
+        cluster.variables = restored.variables = variables
+        cluster.launch(1)
+        await restored.start()
+        done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", backup)
+        assert done.returncode == 0, done.stderr
+        await cluster.leader()
+        await check(restored)
+        await restored.stop(1)
+        await cluster.stop(1)
+        cluster.check_logs()
+        shutil.rmtree(cluster.place(1))
+        shutil.copytree(written, cluster.place(1))
 
 
 async def use_every_feature(cluster: ProcessCluster, when: str) -> None:
@@ -149,14 +178,13 @@ async def details_in(cluster: ProcessCluster, *, with_uploads: bool) -> list[byt
     return seen
 
 
-@with_and_without_the_open_version
 @pytest.mark.parametrize(
     "release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5", "release_0_6", "release_0_7", *SINCE_0_8]
 )
 async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release: str, variables: dict[str, str], request: pytest.FixtureRequest, tmp_path: Path
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    cluster, has_details = make_cluster(1, snapshot_log_bytes=300_000), release != "release_0_2"
+    cluster, has_details = make_cluster(1, **SETTINGS), release != "release_0_2"
     cluster.checkout = checkout = request.getfixturevalue(release)
     cluster.variables = RELEASED_ONLY
     await cluster.start()
@@ -175,24 +203,22 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
         env=program_environment(checkout) | {"QUINTET_USER": "before", "QUINTET_TOKEN": "token-of-before"},
         capture_stdout=True,
     )
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    for _ in range(2):  # The second start finds the raised cluster version.
-        await cluster.stop(1)
-        await cluster.start(1)
-        assert await everything_in(cluster, with_past=True) == whole
-        assert not has_details or await details_in(cluster, with_uploads=True) == details
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    assert await everything_in(restored, with_past=False) == present
-    if has_details:
-        found = await details_in(restored, with_uploads=False)
-        assert without_identities(found) == without_identities(details[: -len(WHENS)])
-    check_partial_restore(restored, tmp_path / "backup")
+    async def check(restored: ProcessCluster) -> None:
+        for is_restart in (False, True):  # The second start finds the raised cluster version.
+            if is_restart:
+                await cluster.stop(1)
+                await cluster.start(1)
+            assert await everything_in(cluster, with_past=True) == whole
+            assert not has_details or await details_in(cluster, with_uploads=True) == details
+
+        assert await everything_in(restored, with_past=False) == present
+        if has_details:
+            found = await details_in(restored, with_uploads=False)
+            assert without_identities(found) == without_identities(details[: -len(WHENS)])
+        check_partial_restore(restored, tmp_path / "backup")
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
 
 
 def check_partial_restore(restored: ProcessCluster, backup: Path) -> None:
@@ -216,7 +242,6 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
     return [json.loads(reply.splitlines()[1]) | {"identity": None} for reply in replies]
 
 
-@with_and_without_the_open_version
 @pytest.mark.parametrize(
     ("release", "backup_format"),
     [
@@ -229,7 +254,6 @@ async def test_the_kept_versions_of_an_earlier_release_open(
     make_cluster: MakeCluster,
     release: str,
     backup_format: int,
-    variables: dict[str, str],
     request: pytest.FixtureRequest,
     tmp_path: Path,
 ) -> None:
@@ -239,7 +263,7 @@ async def test_the_kept_versions_of_an_earlier_release_open(
             rules = [*map(ruled, rule_set.rules)]
             return [rules, *(kept_versions_in(client, folder) for folder in ("before/", "after/"))]
 
-    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster = make_cluster(1, **SETTINGS)
     cluster.checkout = checkout = request.getfixturevalue(release)
     cluster.variables = RELEASED_ONLY
     await cluster.start()
@@ -252,24 +276,22 @@ async def test_the_kept_versions_of_an_earlier_release_open(
     command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup")
     await trio.run_process(command, env=program_environment(checkout), capture_stdout=True)
     assert (tmp_path / "backup").read_bytes().startswith(b"quintet backup %d\n" % backup_format)
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    for _ in range(2):  # The second start finds the raised cluster version.
-        await cluster.stop(1)
-        await cluster.start(1)
-        assert past_of(cluster) == expected
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    rules, *versions = past_of(restored)
-    assert versions == expected[1:]
-    for rule, old in zip(rules, expected[0], strict=True):  # Restored blobs have no unused parts to charge.
-        assert attrs.evolve(rule, kept_bytes=old.kept_bytes) == old
-        assert 0 <= old.kept_bytes - rule.kept_bytes < 100
-    check_partial_restore(restored, tmp_path / "backup")
+    async def check(restored: ProcessCluster) -> None:
+        for is_restart in (False, True):  # The second start finds the raised cluster version.
+            if is_restart:
+                await cluster.stop(1)
+                await cluster.start(1)
+            assert past_of(cluster) == expected
+
+        rules, *versions = past_of(restored)
+        assert versions == expected[1:]
+        for rule, old in zip(rules, expected[0], strict=True):  # Restored blobs have no unused parts to charge.
+            assert attrs.evolve(rule, kept_bytes=old.kept_bytes) == old
+            assert 0 <= old.kept_bytes - rule.kept_bytes < 100
+        check_partial_restore(restored, tmp_path / "backup")
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
 
 
 TTL_SECONDS = 5000
@@ -298,12 +320,11 @@ def check_expiry(client: Client, folder: str) -> None:
         assert file.expires_in_seconds == pytest.approx(TTL_SECONDS, rel=0.1), name
 
 
-@with_and_without_the_open_version
 @pytest.mark.parametrize("release", SINCE_0_8)
 async def test_counters_and_recorded_ttls_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release: str, variables: dict[str, str], request: pytest.FixtureRequest, tmp_path: Path
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster = make_cluster(1, **SETTINGS)
     cluster.checkout = checkout = request.getfixturevalue(release)
     cluster.variables = RELEASED_ONLY
     await cluster.start()
@@ -315,20 +336,14 @@ async def test_counters_and_recorded_ttls_of_an_earlier_release_open(
         use_expiry(client, "in-log/")
     command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
     await trio.run_process(command, env=program_environment(checkout), capture_stdout=True)
-    await cluster.stop(1)
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    await cluster.start(1)
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    for each in (cluster, restored):
-        with Client(f"127.0.0.1:{each.port(1)}") as client:
-            check_expiry(client, "in-snapshot/")
-            check_expiry(client, "in-log/")
+    async def check(restored: ProcessCluster) -> None:
+        for each in (cluster, restored):
+            with Client(f"127.0.0.1:{each.port(1)}") as client:
+                check_expiry(client, "in-snapshot/")
+                check_expiry(client, "in-log/")
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
 
 
 @pytest.mark.slow
@@ -336,7 +351,7 @@ async def test_counters_and_recorded_ttls_of_an_earlier_release_open(
 async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    cluster, restored = make_cluster(1, snapshot_log_bytes=300_000), make_cluster(1)
+    cluster, restored = make_cluster(1, **SETTINGS), make_cluster(1)
     cluster.checkout = checkout = request.getfixturevalue(release)
     cluster.variables = RELEASED_ONLY
     await cluster.start()
@@ -353,6 +368,8 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_rele
                 client.write(name, files[name])
             command = program_command("fs", "--servers", address, "backup", "--with-keys", "--into", tmp_path / "all")
             await trio.run_process(command, env=program_environment(checkout) | job, capture_stdout=True)
+        # Up to twice `snapshot_log_bytes` count as a burst, which would be sealed only after twenty seconds.
+        client.write("beyond the burst", noise(30, 20_000))
 
     async def has_sealed() -> bool:
         return any(path.is_file() for path in (cluster.place(1) / "content").rglob("*"))
@@ -441,11 +458,10 @@ def check_deadlines(client: Client, folder: str, version: int) -> None:
 
 
 @pytest.mark.slow
-@with_and_without_the_open_version
 async def test_packed_files_protection_receipts_locks_and_deadlines_of_an_earlier_release_open(
-    make_cluster: MakeCluster, main_after_0_9: Path, variables: dict[str, str], tmp_path: Path
+    make_cluster: MakeCluster, main_after_0_9: Path, tmp_path: Path
 ) -> None:
-    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster = make_cluster(1, **SETTINGS)
     cluster.checkout = main_after_0_9
     cluster.variables = RELEASED_ONLY
     await cluster.start()
@@ -478,42 +494,37 @@ async def test_packed_files_protection_receipts_locks_and_deadlines_of_an_earlie
         use_features("in-log/")
     command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
     await trio.run_process(command, env=program_environment(main_after_0_9), capture_stdout=True)
-    await cluster.stop(1)
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    await cluster.start(1)
-    assert {folder: append_once(cluster, f"{folder}log") for folder in responses} == responses
-    status = await eventually("a status", lambda: cluster.status(1))
-    assert status["cluster_version"] == (RELEASED_VERSION if variables == RELEASED_ONLY else SUPPORTED_VERSION)
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    for each in (cluster, restored):
-        with Client(f"127.0.0.1:{each.port(1)}") as client:
-            for folder, contents in folders.items():
-                assert [file.content for file in client.read_all(folder)] == contents
-            for folder in responses:
-                assert client.read(f"{folder}log").content == b"once"
-                with pytest.raises(ClientError, match="protect"):
-                    client.purge(f"{folder}file")
-                check_object_lock(client, f"bucket-{folder}")
-                check_deadlines(client, f"deadlines-{folder}", instants[folder])
-    with Client(address) as client:
-        for folder, tag in lock_tags.items():  # The reverts have left the locks alone.
-            lock = client.info(f"deadlines-{folder}lock")
-            assert (f'"{lock.version}"', lock.attributes) == (tag, {"quintet-lock": "1"})
+    async def check(restored: ProcessCluster) -> None:
+        assert {folder: append_once(cluster, f"{folder}log") for folder in responses} == responses
+        status = await eventually("a status", lambda: cluster.status(1))
+        is_released = cluster.variables == RELEASED_ONLY
+        assert status["cluster_version"] == (RELEASED_VERSION if is_released else SUPPORTED_VERSION)
+
+        for each in (cluster, restored):
+            with Client(f"127.0.0.1:{each.port(1)}") as client:
+                for folder, contents in folders.items():
+                    assert [file.content for file in client.read_all(folder)] == contents
+                for folder in responses:
+                    assert client.read(f"{folder}log").content == b"once"
+                    with pytest.raises(ClientError, match="protect"):
+                        client.purge(f"{folder}file")
+                    check_object_lock(client, f"bucket-{folder}")
+                    check_deadlines(client, f"deadlines-{folder}", instants[folder])
+        with Client(address) as client:
+            for folder, tag in lock_tags.items():  # The reverts have left the locks alone.
+                lock = client.info(f"deadlines-{folder}lock")
+                assert (f'"{lock.version}"', lock.attributes) == (tag, {"quintet-lock": "1"})
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
 
 
 @pytest.mark.slow
-@with_and_without_the_open_version
 @pytest.mark.parametrize("is_in_snapshot", [False, True], ids=["in the log", "in a snapshot"])
 async def test_the_domain_locks_and_records_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release_0_10: Path, variables: dict[str, str], tmp_path: Path, is_in_snapshot: bool
+    make_cluster: MakeCluster, release_0_10: Path, tmp_path: Path, is_in_snapshot: bool
 ) -> None:
-    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster = make_cluster(1, **SETTINGS)
     cluster.checkout = release_0_10
     await cluster.start()
     address = f"127.0.0.1:{cluster.port(1)}"
@@ -546,39 +557,33 @@ async def test_the_domain_locks_and_records_of_an_earlier_release_open(
     assert b"kept/file" in {each.name for each in record.changes}
     environment |= {"QUINTET_USER": "root", "QUINTET_TOKEN": token}
     await run_released_fs("backup", "--with-keys", "backup")
-    await cluster.stop(1)
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    await cluster.start(1)
-    with Client(address, auth=("root", token)) as client:  # Backups omit these two.
-        assert [*run(client.session.call(ListCopyRecords(True, b""))).records] == [record]
-        assert client.status()["last_restore"] == status["last_restore"]
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    for each in (cluster, restored):
-        with Client(f"127.0.0.1:{each.port(1)}", auth=("root", token)) as client:
-            assert client.revert_all("kept/", at=version) == 0
-            assert client.info("kept/lock").attributes["quintet-lock"] == "1"
-            with pytest.raises(ClientError, match="protect"):
-                client.purge("kept/file")
-            with pytest.raises(ClientError, match="was revoked"):
-                run(is_current_secret(client.session, "app", revoked, is_key=False))
-            (domain,) = client.status()["domains"]
-            assert domain.items() >= status["domain"].items()
-            assert domain["lifetime_seconds"] == 101 * 86_400
+    async def check(restored: ProcessCluster) -> None:
+        with Client(address, auth=("root", token)) as client:  # Backups omit these two.
+            assert [*run(client.session.call(ListCopyRecords(True, b""))).records] == [record]
+            assert client.status()["last_restore"] == status["last_restore"]
+
+        for each in (cluster, restored):
+            with Client(f"127.0.0.1:{each.port(1)}", auth=("root", token)) as client:
+                assert client.revert_all("kept/", at=version) == 0
+                assert client.info("kept/lock").attributes["quintet-lock"] == "1"
+                with pytest.raises(ClientError, match="protect"):
+                    client.purge("kept/file")
+                with pytest.raises(ClientError, match="was revoked"):
+                    run(is_current_secret(client.session, "app", revoked, is_key=False))
+                (domain,) = client.status()["domains"]
+                assert domain.items() >= status["domain"].items()
+                assert domain["lifetime_seconds"] == 101 * 86_400
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
 
 
 @pytest.mark.slow
-@with_and_without_the_open_version
 @pytest.mark.parametrize("is_in_snapshot", [False, True], ids=["in the log", "in a snapshot"])
 async def test_the_names_restriction_and_purges_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release_0_11: Path, variables: dict[str, str], tmp_path: Path, is_in_snapshot: bool
+    make_cluster: MakeCluster, release_0_11: Path, tmp_path: Path, is_in_snapshot: bool
 ) -> None:
-    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster = make_cluster(1, **SETTINGS)
     cluster.checkout = release_0_11
     await cluster.start()
     address = f"127.0.0.1:{cluster.port(1)}"
@@ -604,35 +609,29 @@ async def test_the_names_restriction_and_purges_of_an_earlier_release_open(
         while is_in_snapshot and cluster.log(1).count("snapshot made") < snapshots + 2:  # One may have begun already.
             client.write("filler", noise(2, 50_000))
     await run_released_fs("backup", "--with-keys", "backup")
-    await cluster.stop(1)
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    await cluster.start(1)
-    with Client(address, auth=("root", token)) as client:
-        with pytest.raises(UnknownPastError):
-            client.undo("overwritten", overwrite)
-        assert client.undo("created", overwrite) == 1
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    for each in (cluster, restored):
-        with Client(f"127.0.0.1:{each.port(1)}", auth=("root", token)) as client:
-            status = client.status()
-            assert sorted(domain["name"] for domain in status["domains"]) == names
-            assert status["members_restricted"]
-            assert client.read("overwritten").content == b"harmless"
+    async def check(restored: ProcessCluster) -> None:
+        with Client(address, auth=("root", token)) as client:
+            with pytest.raises(UnknownPastError):
+                client.undo("overwritten", overwrite)
+            assert client.undo("created", overwrite) == 1
+
+        for each in (cluster, restored):
+            with Client(f"127.0.0.1:{each.port(1)}", auth=("root", token)) as client:
+                status = client.status()
+                assert sorted(domain["name"] for domain in status["domains"]) == names
+                assert status["members_restricted"]
+                assert client.read("overwritten").content == b"harmless"
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
 
 
 @pytest.mark.slow
-@with_and_without_the_open_version
 @pytest.mark.parametrize("is_in_snapshot", [False, True], ids=["in the log", "in a snapshot"])
 async def test_the_webhooks_sealed_small_files_and_modes_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release_0_13: Path, variables: dict[str, str], tmp_path: Path, is_in_snapshot: bool
+    make_cluster: MakeCluster, release_0_13: Path, tmp_path: Path, is_in_snapshot: bool
 ) -> None:
-    cluster = make_cluster(1, snapshot_log_bytes=300_000, content_memory_bytes=0)
+    cluster = make_cluster(1, **SETTINGS, content_memory_bytes=0)
     cluster.checkout = release_0_13
     await cluster.start()
     address = f"127.0.0.1:{cluster.port(1)}"
@@ -654,19 +653,13 @@ async def test_the_webhooks_sealed_small_files_and_modes_of_an_earlier_release_o
             client.write("filler", noise(2, 50_000))
     command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
     await trio.run_process(command, env=program_environment(release_0_13), cwd=tmp_path, capture_stdout=True)
-    await cluster.stop(1)
-    cluster.checkout = ROOT
-    cluster.variables = variables
-    await cluster.start(1)
 
-    restored = make_cluster(1)
-    restored.variables = variables
-    await restored.start()
-    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
-    for each, positions in ((cluster, [position]), (restored, [])):  # Backups omit the records of webhooks.
-        with Client(f"127.0.0.1:{each.port(1)}") as client:
-            assert client.read("b/small").content == small
-            assert client.read("private").content == b"second"
-            assert client.info("private").attributes == {"mode": "0100600"}
-            assert [record["version"] for record in client.status().get("webhooks", ())] == positions
+    async def check(restored: ProcessCluster) -> None:
+        for each, positions in ((cluster, [position]), (restored, [])):  # Backups omit the records of webhooks.
+            with Client(f"127.0.0.1:{each.port(1)}") as client:
+                assert client.read("b/small").content == small
+                assert client.read("private").content == b"second"
+                assert client.info("private").attributes == {"mode": "0100600"}
+                assert [record["version"] for record in client.status().get("webhooks", ())] == positions
+
+    await upgrade_and_restore(make_cluster, cluster, tmp_path / "backup", check)
