@@ -16,7 +16,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cache
-from itertools import filterfalse, islice
+from itertools import chain, filterfalse, islice
 from operator import attrgetter
 from typing import Final, TypeAlias
 
@@ -51,12 +51,16 @@ class OtherNames:
         """Whether a file was renamed from a name that is forgotten, or that the user may not read."""
         self.has_unknown_target = False
         self.is_scan_cut_short = False
+        self.has_untraced_version = False
+        """Whether the scan may have missed the source of a version that doesn't say whether it was renamed."""
         folder = name.removesuffix(b"/") + b"/"
         self._session: Final = session
         self._name: Final = name
         self._folder: Final = folder if recursive and not is_too_long(folder) else None
         self._version: Final = version
         self._purged: Final[set[_Mark]] = set()
+        self._listed_names: Final[set[Name]] = set()
+        self._listed_dates: Final[set[int]] = set()
         self._turns_of: Final = cache(self._list_turns)
         self._earlier_of: Final = cache(self._list_earlier)
         self._note_purged_file: Final = cache(self._list_purged)
@@ -128,6 +132,8 @@ class OtherNames:
             while query is not None:
                 changes, _, query = run(read_part(self._session, query))
                 turns += (each for each in changes if each.other_name is not None or each.kind in _REMOVALS)
+                self._listed_names.update(each.name for each in changes)
+                self._listed_dates.update(each.date_us for each in changes)
         # The name of a folder's marker selects the whole folder.
         return [each for each in turns if subject in (each.name, self._folder)]
 
@@ -151,7 +157,10 @@ class OtherNames:
             own += self._note_purged(self._limited(folder_versions(self._session, self._folder)))
         arrived = {each.name for each in renames if each.kind is not EventKind.DELETE}
         self.has_unknown_source |= any(each.file.renamed_us and each.name not in arrived for each in own)
-        kept = self._limited(self._under_rules())
+        ruled = self._ruled_prefixes()
+        kept = self._limited(chain.from_iterable(folder_versions(self._session, prefix) for prefix in ruled))
+        if self.is_scan_cut_short or any(each.is_moved for each in kept):
+            self._note_recent(ruled, is_all_scanned=len(kept) < SCANNED_MAX)
         if self.is_scan_cut_short:  # Temporary files are usually beside their file, and often named after it.
             parent, slash, base = self._name.removesuffix(b"/").rpartition(b"/")
             for prefix in filterfalse(is_too_long, (parent + slash + start for start in (b"." + base, base, b""))):
@@ -163,14 +172,23 @@ class OtherNames:
             if is_same and each.kind is VersionKind.KEPT and not self._is_purged(each.name):
                 self.found.add(each.name)
 
-    def _under_rules(self) -> Iterator[Version]:
+    def _note_recent(self, ruled: tuple[Name, ...], *, is_all_scanned: bool) -> None:
+        """Note the purged versions that only the history has. They show no rename, and a folder's list omits them."""
+        names = sorted(name for name in self._listed_names if self._is_purged(name) and not name.startswith(ruled))
+        self.has_untraced_version = len(names) > NAMES_MAX
+        for name in names[:NAMES_MAX]:
+            dates = {each.file.modified_us for each in self._note_purged_file(name) if each.kind is VersionKind.RECENT}
+            was_seen_written = dates <= self._listed_dates
+            self.has_untraced_version |= not (was_seen_written or is_all_scanned)
+
+    def _ruled_prefixes(self) -> tuple[Name, ...]:
+        """Return the outermost prefixes with a rule, beginning with that of the purged name."""
         rules = rule_set_in(run(self._session.call(ListRules(b"")))).rules
         outermost: list[Name] = []
         for prefix in sorted(rule.prefix for rule in rules):
             if not outermost or not prefix.startswith(outermost[-1]):
                 outermost.append(prefix)
-        for prefix in sorted(outermost, key=self._name.startswith, reverse=True):
-            yield from folder_versions(self._session, prefix)
+        return tuple(sorted(outermost, key=self._name.startswith, reverse=True))
 
     def _limited(self, versions: Iterator[Version]) -> list[Version]:
         some: list[Version] = []

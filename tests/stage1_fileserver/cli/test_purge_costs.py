@@ -124,6 +124,29 @@ def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file(prefi
         assert invoke(*purge, "-r", "a-busy/").returncode == 0
 
 
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_forgotten_rename_out_of_a_rule_is_not_passed_over(is_large):
+    with server_without_raft(history_bytes=50_000) as server, Client(server.servers) as client:
+        client.keep("z/")
+        if is_large:
+            client.keep("a-busy/")
+            churn(client)
+        for name in "file", "folder/file":
+            client.write(f"z/{name}", f"leaked in {name}")
+            client.rename(f"z/{name}", name)
+        churn(client)
+        client.write("new", "harmless")
+        for name in "file", "folder/file", "new":
+            client.write(name, "clean")
+        purge = "fs", "--servers", server.servers[0], "purge"
+        for arguments, source in (["file"], b"z/file"), (["-r", "folder"], b"z/folder/file"):
+            done = invoke(*purge, *arguments)
+            assert done.returncode == (0 if is_large else 5)
+            assert (b"cut short" if is_large else b"purge " + source) in done.stderr
+        done = invoke(*purge, "new")
+        assert (done.returncode, b"cut short" in done.stderr) == (0, False)
+
+
 def test_a_backup_beside_the_file_is_found_among_many_kept_versions():
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
         client.keep("")

@@ -57,7 +57,8 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     for other in sorted(others.found):
         text = shown(other.decode("utf-8", "replace"), sys.stderr)
         warn(f"a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command_line('purge', text)}")
-    if others.has_unknown_source or others.has_unknown_target or not others.is_finished:
+    has_lost_track = others.has_unknown_source or others.has_unknown_target or others.has_untraced_version
+    if has_lost_track or not others.is_finished:
         warn("warning: the search for renames was cut short: if these files have had other names, purge those too")
     if others.found:
         names = counted(len(others.found), "other name")
