@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
+from typing import TypeVar
 
 from fileserver.client.results import Instant, Summary, returned_path, returned_text
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import path_of
+
+ErrorT = TypeVar("ErrorT", bound="ClientError")
 
 
 class ClientError(Exception):
@@ -21,6 +24,7 @@ class ClientError(Exception):
     error: Error | None = None
     """The server's reply, as a type of :mod:`fileserver.model.errors`; None if no server has refused the request."""
     _name = ""
+    _reason: Reason | None = None
 
     @property
     def name(self) -> str:
@@ -34,7 +38,18 @@ class ClientError(Exception):
     @property
     def reason(self) -> Reason | None:
         """Tells the cases of `error` apart, such as ``Reason.OVER_QUOTA``; None if the type says everything."""
-        return self.error.reason if isinstance(self.error, Explained) else None
+        return self.error.reason if isinstance(self.error, Explained) else self._reason
+
+    @property
+    def code(self) -> str | None:
+        """The stable code of the `reason`, such as ``"over_quota"``; None if the type says everything."""
+        return self.reason and self.reason.code
+
+
+def with_reason(exception: ErrorT, reason: Reason | None) -> ErrorT:
+    """Give an exception a reason, although no server has refused the request."""
+    exception._reason = reason  # noqa: SLF001 - a method would become part of every public exception
+    return exception
 
 
 class NoSuchFileError(ClientError):

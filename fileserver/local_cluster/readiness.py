@@ -26,7 +26,6 @@ from fileserver.model.answers import Status
 from fileserver.model.errors import Reason
 from fileserver.model.health.problems import awaiting_upgrade, named
 from fileserver.model.queries import GetStatus
-from fileserver.protocol.error_parser import parse_failure
 from fileserver.protocol.requests import Quit
 from fileserver.server.exposure import why_exposed
 
@@ -35,12 +34,6 @@ POLL_SECONDS: Final = 0.05
 CATCH_UP_SECONDS: Final = 10.0
 SLOW_START_SECONDS: Final = 20.0
 """When to say what a cluster is waiting for."""
-_ELECTION_OBSTACLES: Final = (
-    Reason.NO_LEADER_REFUSED,
-    Reason.NO_LEADER_NO_DATA,
-    Reason.NO_LEADER_FORGETFUL,
-    Reason.NO_LEADER_AWAITED,
-)
 
 Statuses = Mapping[int, Mapping[str, Any]]
 """The `status` reply of each server, by id; an empty mapping if the server didn't answer."""
@@ -80,9 +73,9 @@ def why_no_leader(statuses: Statuses) -> str | None:
         if not status:
             return f"server {server_id} doesn't answer"
         if status.get("leader") is None:
-            failure = parse_failure(str(status.get("failure") or ""))
-            cause = f": {failure.message.split(': ', 1)[-1]}" if failure.reason in _ELECTION_OBSTACLES else ""
-            return f"server {server_id} knows no leader{cause}"
+            if str(status.get("failure_code")).startswith(Reason.NO_LEADER.code):  # These name the obstacle.
+                return f"server {server_id} can't serve: {status['failure']}"
+            return f"server {server_id} knows no leader"
     if len({(status["leader"], status.get("term")) for status in statuses.values()}) > 1:
         return "the servers don't agree on a leader"
     return None
@@ -110,8 +103,7 @@ def why_not_ready(statuses: Statuses) -> str | None:
 
 def awaits_other_servers(statuses: Statuses) -> bool:
     """Return whether all these servers say that there can be no leader until every server runs."""
-    failures = (parse_failure(str(status.get("failure") or "")) for status in statuses.values())
-    return all(failure.reason is Reason.NO_LEADER_AWAITED for failure in failures)
+    return all(status.get("failure_code") == Reason.NO_LEADER_AWAITED.code for status in statuses.values())
 
 
 @attrs.define(slots=True)

@@ -8,22 +8,34 @@ from __future__ import annotations
 from enum import Enum, unique
 from typing import Final, TypeAlias
 
+import attrs
+
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from fileserver.model.values import value
 
-MAY_BE_APPLIED: Final = ", so the earlier attempt may have been applied"
-"""Follows the number in `Reason.NUMBER_PASSED`. There, released clients take it for a part of the detail."""
+_UPLOADS_COUNT: Final = "unfinished S3 uploads count too, so first abort any that were abandoned"
+_PROTECTED: Final = "version {} of {} is protected by a locked rule, a retention or a legal hold"
+_UNLOCK: Final = (
+    "As a last resort, the operator can run bin/fs keep PREFIX --unlock, which lifts all protection under the prefix, "
+    "so that versions past a rule's limit are removed for good"
+)
+PROTECTED_BY_HOLD: Final = (
+    f"{_PROTECTED}: an admin of the bucket can release that hold through S3, as with "
+    "aws s3api put-object-legal-hold --bucket BUCKET --key KEY --version-id ID --legal-hold Status=OFF; "
+    f"any other protection has to run out. {_UNLOCK}"
+)
+"""The template for `Reason.PROTECTED` if the version has a legal hold."""
 
 
 @unique
 class Reason(Enum):
     """Why a request failed. Each value is a template for the error's details.
 
-    Never reword a released value: clients recognise the reason by its text. See docs/development/releases.md.
+    A name is the reason's `code`, so it never changes. Before you reword a value, see docs/development/releases.md.
     """
 
     OTHER = "{}"
-    """Explained by a parser or by the Raft node."""
+    """Explained by a parser or by the Raft node. For a client, also an error whose code is missing or unknown."""
 
     # The request can't be parsed or queued
     UNKNOWN_REQUEST = "unknown command; {}"
@@ -33,10 +45,10 @@ class Reason(Enum):
 
     # The store has refused a proposal
     TOO_LARGE = "the file would become larger than the limit"
-    OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
+    OVER_QUOTA = f"the quota for such files is used up; delete some, or ask an admin for more; {_UPLOADS_COUNT}"
     OVER_QUOTA_KEPT = (
-        "the quota for such files is used up, and their kept versions count towards it: "
-        "an admin can remove some with bin/fs purge, shorten the rule with bin/fs keep, or raise the quota"
+        f"the quota for such files is used up, and their kept versions count towards it; {_UPLOADS_COUNT}. "
+        "An admin can raise the quota, or remove versions that aren't protected"
     )
     TOO_MANY_FILES = "more than {} files would be renamed or deleted at once: do it in parts, with longer prefixes"
     TOO_MANY_PREFIXES = "a transaction can rename or delete at most {} prefixes"
@@ -54,7 +66,10 @@ class Reason(Enum):
     NOT_A_NUMBER = "the file doesn't contain a number"
     NOT_A_COUNTER = "the file doesn't contain a signed 64-bit decimal integer: write one, such as 0, or delete the file"
     COUNTER_OVERFLOW = "the sum doesn't fit into a signed 64-bit integer: add less, or reset the counter with write"
-    NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
+    NUMBER_PASSED = (
+        "this client has made its change number {}, so the earlier attempt may have been applied already; "
+        "numbers must increase"
+    )
     CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"
     STAGING_LOST = "part of the content was lost; send it again"
     CONTENT_DAMAGED = "the content is damaged on this server's disk, and no other server has sent it; see its log"
@@ -84,6 +99,10 @@ class Reason(Enum):
         "there never was a version {}, since a restore skipped it; write a date with dashes, or @ before a Unix time"
     )
     FUTURE_VERSION = "there is no such version yet; the last one is {}"
+    UNDO_NEEDS_COPY = (
+        "an interruption could lose the earlier content of {}, which this undo pushes out of the history, "
+        "so run it on the command line, where quintet-fs undo saves a copy first"
+    )
     BAD_KEY = "a key has 16 to 128 printable ASCII characters, and the user anyone can't have one"
     BAD_USER = "these aren't the settings of a user, or the name is reserved"
     DECEPTIVE_NAME = "the name could be taken for another: leave out invisible characters, and use one alphabet"
@@ -92,10 +111,7 @@ class Reason(Enum):
     NO_ADMIN = "nobody would have admin permission for all files; give it to a user first"
 
     # Locked retention
-    PROTECTED = (
-        "version {} of {} is protected by a locked rule, a retention or a legal hold: "
-        "wait until that ends, or ask the operator to lift it with bin/fs keep --unlock"
-    )
+    PROTECTED = f"{_PROTECTED}: wait until that ends. {_UNLOCK}"
     BAD_STANDBY = "the address, the id, the prefix or the progress of this standby is invalid"
     TOO_MANY_STANDBYS = "the limit of {} standbys is reached: retire unused ones with bin/fs members remove"
     BAD_WEBHOOK = "the key, the prefix or the position of this webhook is invalid"
@@ -207,11 +223,14 @@ class Reason(Enum):
     NO_CHECKPOINT = "this server has no digest of that checkpoint: run bin/fs verify again"
     DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run bin/fs verify again"
 
+    @property
+    def code(self) -> str:
+        """What programs recognize the reason by, such as ``over_quota``."""
+        return self.name.lower()
+
     def text(self, *details: int | str) -> str:
         """Return the explanation with these details."""
         template: str = self.value
-        if self is Reason.NUMBER_PASSED:
-            template = template.replace("{}", "{}" + MAY_BE_APPLIED)
         return template.format(*details)
 
 
@@ -248,49 +267,19 @@ class WatchTooSlow:
     last_sent: int
 
 
-HAS_LEGAL_HOLD: Final = "has a legal hold"
-"""What a server adds to the name in `Reason.PROTECTED`, if it applies."""
-_RELEASE_HOLD: Final = (
-    "an admin of the bucket can release that hold through S3, as with "
-    "aws s3api put-object-legal-hold --bucket BUCKET --key KEY --version-id ID --legal-hold Status=OFF; "
-    "any other protection has to run out"
-)
-_UNLOCK: Final = (
-    "As a last resort, the operator can run bin/fs keep PREFIX --unlock, which lifts all protection under the prefix, "
-    "so that versions past a rule's limit are removed for good"
-)
-
-
 @value
 class Explained:
     """The base of errors that come with an explanation."""
 
     reason: Reason
     details: tuple[int | str, ...] = ()
+    text: str = attrs.field(default="", kw_only=True, eq=False)
+    """Replaces the reason's explanation. A client gets the server's words here, and no details."""
 
     @property
     def message(self) -> str:
         """The explanation, in one line."""
-        return self.reason.text(*self.details)
-
-    @property
-    def shown_message(self) -> str:
-        """The explanation for people.
-
-        The frozen texts about a quota advise what a locked rule forbids, and omit uploads, which no listing shows.
-        The one about protection names only the widest remedy, and not its cost.
-        """
-        uploads = "unfinished S3 uploads count too, so first abort any that were abandoned"
-        if self.reason is Reason.OVER_QUOTA:
-            return f"{self.message}; {uploads}"
-        if self.reason is Reason.OVER_QUOTA_KEPT:
-            cause, _, _ = self.message.partition(":")
-            return f"{cause}; {uploads}. An admin can raise the quota, or remove versions that aren't protected"
-        if self.reason is Reason.PROTECTED:
-            cause, _, _ = self.message.rpartition(": ")
-            remedy = _RELEASE_HOLD if HAS_LEGAL_HOLD in cause else "wait until that ends"
-            return f"{cause}: {remedy}. {_UNLOCK}"
-        return self.message
+        return self.text or self.reason.text(*self.details)
 
 
 @value
@@ -321,7 +310,7 @@ class Failure(Explained):
     def message(self) -> str:
         """The explanation, in one line."""
         waited = f" (waited {self.waited_seconds:g} s)" if self.waited_seconds else ""
-        return self.reason.text(*self.details) + waited
+        return (self.text or self.reason.text(*self.details)) + waited
 
 
 @value
@@ -354,6 +343,6 @@ OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)
 
 
-def invalid(explanation: str) -> Invalid:
+def invalid(explanation: str, reason: Reason = Reason.OTHER) -> Invalid:
     """Return the error for a request that a parser or the Raft node has rejected."""
-    return Invalid(Reason.OTHER, (explanation,))
+    return Invalid(reason, (explanation,)) if reason is Reason.OTHER else Invalid(reason, text=explanation)

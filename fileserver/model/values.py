@@ -29,7 +29,7 @@ TRAILING: Final = "trailing"
 _FIELDS: Final[dict[type, dict[str, object]]] = {}
 
 
-@dataclass_transform(frozen_default=True)
+@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
 def value(cls: type[T]) -> type[T]:
     """Turn a class into an immutable value with named fields.
 

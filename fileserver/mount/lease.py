@@ -35,7 +35,7 @@ from fileserver.model.queries import ListLocks
 from fileserver.mount.answers import Answers
 from fileserver.mount.exclusion import Mutex
 from fileserver.mount.options import MountOptions
-from fileserver.mount.remote import Remote, RequestError, Send, failure
+from fileserver.mount.remote import Remote, RequestError, Send, failure, is_unexplained
 
 LEASE_SECONDS: Final = 9
 _RENEWAL_SECONDS: Final = 1.0
@@ -154,7 +154,7 @@ class LeaseHolder:
                 try:
                     await self._set(word, self._remote.call, is_new=False)
                 except RequestError as error:
-                    if error.reason is not Reason.LEASE_LOST:
+                    if error.reason is not Reason.LEASE_LOST and not error.is_unexplained:
                         raise
                     self._suspend(word)
             await self._resume()
@@ -175,7 +175,7 @@ class LeaseHolder:
                 try:
                     await self._set(word, call, is_new=False)
                 except ClientError as error:
-                    if error.reason is Reason.LEASE_LOST:
+                    if error.reason is Reason.LEASE_LOST or is_unexplained(error):
                         self._suspend(word)
             if self._suspended:
                 with suppress(OSError):

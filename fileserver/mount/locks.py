@@ -339,7 +339,7 @@ class Locks:
         except RequestError as error:
             if error.reason is Reason.LEASE_LOST:
                 return False
-            if error.errno != errno.EAGAIN:
+            if error.errno != errno.EAGAIN and not error.is_unexplained:  # A renewal will find a lost lease.
                 raise
             file.contended_at = self._driver.now()
             return False

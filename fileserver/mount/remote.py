@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.client.errors import (
+    BadRequestError,
     ClientError,
     DeniedError,
     GoneError,
@@ -66,6 +67,11 @@ def failure(number: int) -> OSError:
     return OSError(number, os.strerror(number))
 
 
+def is_unexplained(error: ClientError) -> bool:
+    """Return whether a refusal lacks a code, as all do from servers of 0.13.0."""
+    return type(error) is BadRequestError and error.reason is Reason.OTHER
+
+
 class RequestError(OSError):
     """The cluster has refused a request, or hasn't answered in time."""
 
@@ -76,6 +82,7 @@ class RequestError(OSError):
             number = _ERROR_NUMBERS[error.reason]
         super().__init__(number, str(error))
         self.reason: Final = error.reason
+        self.is_unexplained: Final = is_unexplained(error)
         self.is_outcome_unknown: Final = is_unknown
         self.is_outage: Final = number == errno.EIO and isinstance(error, NotAppliedError | OutcomeUnknownError)
         """Whether the same request may succeed once the cluster answers again."""

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, SAME_LIMIT
+from fileserver.model.errors import Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import (
     COUNTER_MAX,
@@ -43,9 +44,10 @@ is_upload_id: Final = re.compile(rb"[-\w]{1,64}").fullmatch
 class LineError(ValueError):
     """A request line that can't be executed. Its text tells the client why."""
 
-    def __init__(self, why: str, *, is_end_unknown: bool = False) -> None:
+    def __init__(self, why: str, reason: Reason = Reason.OTHER, *, is_end_unknown: bool = False) -> None:
         """``is_end_unknown``: content of unknown size may follow the line."""
         super().__init__(why)
+        self.reason: Final = reason
         self.is_end_unknown: Final = is_end_unknown
 
 

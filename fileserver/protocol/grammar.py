@@ -191,7 +191,7 @@ class Syntax:
         size_bytes = whole_number(words[at])
         bytes_max = self._content_bytes_max or max_file_bytes
         if size_bytes > bytes_max + self._extra_bytes:
-            raise LineError(Reason.CONTENT_TOO_LARGE.text(bytes_max), is_end_unknown=True)
+            raise LineError(Reason.CONTENT_TOO_LARGE.text(bytes_max), Reason.CONTENT_TOO_LARGE, is_end_unknown=True)
         return size_bytes
 
     def parse(self, prefix: tuple[str, ...], words: list[bytes], max_file_bytes: int) -> dict[str, Any]:
@@ -564,7 +564,7 @@ def find_syntax(words: list[bytes], *, accepts_keys: bool = False) -> tuple[tupl
     why = Reason.UNKNOWN_REQUEST.text(hint)
     if _has_control_character(words[0]):
         why = f"the line begins with a control character, such as Backspace and arrow keys send; {why}"
-    raise LineError(why, is_end_unknown=_may_announce_content(words[-1]) is not None)
+    raise LineError(why, Reason.UNKNOWN_REQUEST, is_end_unknown=_may_announce_content(words[-1]) is not None)
 
 
 def _find_syntax_after_once(words: list[bytes]) -> Syntax:
@@ -574,5 +574,5 @@ def _find_syntax_after_once(words: list[bytes]) -> Syntax:
     if syntax is None or not syntax.once:
         changes = ", ".join(word.decode() for word, each in GRAMMAR.items() if each.once)
         why = Reason.NOT_A_CHANGE.text(changes)
-        raise LineError(why, is_end_unknown=_may_announce_content(words[-1]) is not None)
+        raise LineError(why, Reason.NOT_A_CHANGE, is_end_unknown=_may_announce_content(words[-1]) is not None)
     return syntax

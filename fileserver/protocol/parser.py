@@ -17,6 +17,7 @@ from typing import Any, Final
 from fileserver.model import commands
 from fileserver.model.commands import AddToCounter, Proposal, RequestId, Write
 from fileserver.model.content.contents import PIECE_BYTES, bytes_of
+from fileserver.model.errors import Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
 from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.queries import Read, ReadRange
@@ -27,7 +28,7 @@ from fileserver.protocol.details import parse_attributes
 from fileserver.protocol.fields import LineError
 from fileserver.protocol.grammar import KEYED_PREFIX, TLS_HANDSHAKE, Syntax, find_syntax
 from fileserver.protocol.input_buffer import InputBuffer
-from fileserver.protocol.requests import LINE_BYTES_MAX, BadRequest, Introduce, Request, SetDetails
+from fileserver.protocol.requests import ASK_FOR_CODES, LINE_BYTES_MAX, BadRequest, Introduce, Request, SetDetails
 from fileserver.protocol.telnet import ESCAPE, match_sequences
 
 _CR: Final = b"\r"
@@ -77,6 +78,8 @@ class RequestParser(InputBuffer):
         self.accepts_keys = False
         """Whether the client may send `KEYED_PREFIX`."""
         self.has_seen_keys = False
+        self.wants_codes = False
+        """Whether the client has sent `ASK_FOR_CODES`."""
         self.guards_folders = False
         """Whether to refuse to rename or copy a file onto a folder's marker, where listings would hide it."""
 
@@ -261,8 +264,8 @@ class RequestParser(InputBuffer):
             return syntax.build(values)
         except LineError as error:
             if error.is_end_unknown:
-                return self._stop(str(error))
-            return BadRequest(str(error), close=False)
+                return self._stop(str(error), error.reason)
+            return BadRequest(str(error), close=False, reason=error.reason)
 
     def _next_unusual_line(self) -> bytes | None:
         """Return a line that is incomplete, or contains telnet's options, without these; None if more has to arrive.
@@ -285,6 +288,7 @@ class RequestParser(InputBuffer):
             sequences = match_sequences(data, escape_at)
             if sequences is None:
                 return None
+            self.wants_codes |= ASK_FOR_CODES in sequences[0]
             self._position = sequences.end()
             is_stray = self._position == escape_at + 1
             self._line = line + ESCAPE if is_stray else line
@@ -336,9 +340,9 @@ class RequestParser(InputBuffer):
             return f"no line end follows the {self._content_bytes} bytes of content; check numbytes"
         return byte_counts.why_no_line_end(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
 
-    def _stop(self, why: str) -> BadRequest:
+    def _stop(self, why: str, reason: Reason = Reason.OTHER) -> BadRequest:
         self.close()
-        return BadRequest(why, close=True)
+        return BadRequest(why, close=True, reason=reason)
 
     def close(self) -> None:
         """Drop everything that has been fed, and ignore what follows."""

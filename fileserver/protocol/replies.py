@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
+from itertools import repeat
 from typing import Final, TypeAlias, assert_never
 
 from fileserver.model import answers, errors, queries
@@ -28,7 +29,7 @@ from fileserver.model.commands import (
     SetLocks,
 )
 from fileserver.model.content.contents import Content, Piece, bytes_of, cached_bytes_of, pieces_of, size_of
-from fileserver.model.errors import Error, invalid
+from fileserver.model.errors import Error, Reason, invalid
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
 from fileserver.model.locks.file_locks import encode_spans
@@ -66,6 +67,14 @@ _WORDS: Final[dict[type, bytes]] = {
     queries.ListUsers: b"USERS",
     queries.ListSecrets: b"STATUS",
 }
+RELEASED_SENTENCES: Final = {
+    Reason.OVER_QUOTA: "the quota for such files is used up; delete some, or ask an admin for more",
+    Reason.OVER_QUOTA_KEPT: "the quota for such files is used up, and their kept versions count towards it: "
+    "an admin can remove some with bin/fs purge, shorten the rule with bin/fs keep, or raise the quota",
+    Reason.PROTECTED: "version {} of {} is protected by a locked rule, a retention or a legal hold: "
+    "wait until that ends, or ask the operator to lift it with bin/fs keep --unlock",
+}
+"""Clients of 0.13.0 recognize a reason by its sentence, so replies without codes keep those that were reworded."""
 _WATCH_RETRY_SECONDS: Final = 1
 _COMMIT: Final = b"COMMIT %d\r\n"
 
@@ -81,35 +90,44 @@ _Page: TypeAlias = (
 )
 
 
-def encode_error(error: Error) -> bytes:
-    """Return the reply that reports an error."""
+def encode_error(error: Error, with_code: bool = False, name: Name = b"") -> bytes:
+    """Return the reply that reports an error. ``name`` is the file at which a transaction was refused."""
     match error:
         case errors.NotFound():
-            return b"ERR_FILE_NOT_FOUND\r\n"
+            return b"ERR_FILE_NOT_FOUND %b\r\n" % name if name else b"ERR_FILE_NOT_FOUND\r\n"
         case errors.WrongVersion():
-            text = f"ERR_VERSION {error.current}"
+            word, rest = b"ERR_VERSION", f" {error.current}"
         case errors.Gone():
-            text = f"ERR_GONE {error.oldest}"
+            word, rest = b"ERR_GONE", f" {error.oldest}"
         case errors.Invalid():
-            return f"ERR_CMD_ERR {error.message}\r\n".encode()  # Only these may be more than ASCII.
+            word, rest = b"ERR_CMD_ERR", ""
         case errors.Denied():
-            text = f"ERR_DENIED {error.message}"
+            word, rest = b"ERR_DENIED", ""
         case errors.Busy():
-            text = f"ERR_BUSY {error.retry_seconds} {error.message}"
+            word, rest = b"ERR_BUSY", f" {error.retry_seconds}"
         case errors.WatchTooSlow():
-            text = f"ERR_BUSY {_WATCH_RETRY_SECONDS} {error.last_sent}"
+            word, rest = b"ERR_BUSY", f" {_WATCH_RETRY_SECONDS} {error.last_sent}"
         case errors.Redirect():
-            text = f"ERR_REDIRECT {error.address}"
+            word, rest = b"ERR_REDIRECT", f" {error.address}"
         case errors.NotApplied():
-            text = f"ERR_INTERNAL not applied: {error.message}"
+            word, rest = b"ERR_INTERNAL", " not applied:"
         case errors.OutcomeUnknown():
-            text = f"ERR_INTERNAL outcome unknown: {error.message}"
+            word, rest = b"ERR_INTERNAL", " outcome unknown:"
         case _:
             assert_never(error)
-    return text.encode("ascii", "replace") + b"\r\n"
+    if isinstance(error, errors.Explained):
+        message = error.message
+        if with_code:  # After the message, a name couldn't be told from its last word.
+            word = b":".join(filter(None, (word, error.reason.code.encode(), name)))
+            name = b""
+        elif error.reason in RELEASED_SENTENCES:
+            message = RELEASED_SENTENCES[error.reason].format(*error.details)
+        rest = f"{rest} {message}"
+    line = word + (rest.encode() if isinstance(error, errors.Invalid) else rest.encode("ascii", "replace"))
+    return b"%b %b\r\n" % (line, name) if name else line + b"\r\n"
 
 
-def encode_results(results: Sequence[Result], proposals: Sequence[Proposal]) -> bytes:
+def encode_results(results: Sequence[Result], proposals: Sequence[Proposal], with_codes: bool = False) -> bytes:
     """Return the replies to proposals, joined."""
     if type(results) is range:
         if len(results) == 1:
@@ -117,11 +135,11 @@ def encode_results(results: Sequence[Result], proposals: Sequence[Proposal]) -> 
         template = b"OK %d\r\n" * len(results)
         return template % tuple(results)
     if len(results) == 1:
-        return _encode_result(results[0], proposals[0])
-    return b"".join(map(_encode_result, results, proposals))
+        return _encode_result(results[0], proposals[0], with_codes)
+    return b"".join(map(_encode_result, results, proposals, repeat(with_codes)))
 
 
-def _encode_result(result: Result, proposal: Proposal) -> bytes:
+def _encode_result(result: Result, proposal: Proposal, with_code: bool) -> bytes:
     if isinstance(result, int):
         has_number = result or proposal.is_transaction or isinstance(proposal.commands[0], _COUNTING)
         return b"OK %d\r\n" % result if has_number else OK
@@ -133,12 +151,11 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
     if isinstance(result, bytes):
         return b"RECEIPT %b\r\n" % result
     if not isinstance(result, Aborted):
-        return encode_error(result)
-    reply = encode_error(result.error)
+        return encode_error(result, with_code)
     # All commands together exceed a quota, not one of them.
     has_name = proposal.is_transaction and result.error not in (errors.OVER_QUOTA, errors.OVER_QUOTA_KEPT)
     name = result.name_among(proposal.commands) if has_name else b""
-    return b"%b %b\r\n" % (reply[:-2], name) if name else reply
+    return encode_error(result.error, with_code, name)
 
 
 def encode_contents(answer: Contents) -> bytes | Sequence[Piece]:
@@ -272,6 +289,7 @@ def encode_stream(
     items: Iterator[answers.StreamItem | Error | None],
     grow: Callable[[int], Error | None] = lambda _size: None,
     version: int | None = None,
+    with_codes: bool = False,
 ) -> Generator[Sequence[Piece] | None, None, None]:
     """Yield the bytes to send for each of the ``items``, or None for None, and then the end of the reply.
 
@@ -306,7 +324,7 @@ def encode_stream(
                     error = invalid(why + ("dir-page" if with_details else "a count"))
                 if error is not None:
                     collected.clear()
-                    yield (encode_error(error),)
+                    yield (encode_error(error, with_codes),)
                     return
                 yield ()
             case answers.Removals():
@@ -316,7 +334,7 @@ def encode_stream(
                 yield _encode_instant(item)
                 return
             case _:
-                yield (encode_error(item),)
+                yield (encode_error(item, with_codes),)
                 return
     yield _end_of_stream(query, collected, version, with_details=with_details)
 

@@ -7,12 +7,19 @@ from typing import Final, TypeAlias
 from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import Proposal, RequestId
 from fileserver.model.content.contents import Content
+from fileserver.model.errors import Reason
 from fileserver.model.files import PackedOrigin
 from fileserver.model.queries import Query
 from fileserver.model.values import value
 
 LINE_BYTES_MAX: Final = 8191
 """The longest request line, not counting its line end."""
+ASK_FOR_CODES: Final = b"\xff\xfdc"
+"""Telnet's DO with the unassigned option 99: give the errors on this connection their codes.
+
+A request wouldn't do. Servers of 0.13.0 would count it as refused, and some would close the connection. They skip an
+option, and since it has no reply, a client needn't know which kind of server it has reached.
+"""
 
 
 @value
@@ -126,6 +133,7 @@ class BadRequest:
     """For people. Never repeats input, which a browser could be tricked into sending and showing."""
     close: bool
     """True if the server can't tell where the request ends, so that the connection has to be closed."""
+    reason: Reason = Reason.OTHER
 
 
 Control: TypeAlias = (

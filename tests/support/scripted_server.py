@@ -12,6 +12,7 @@ from typing import TypeVar
 import trio
 
 from fileserver.config import Address
+from fileserver.protocol.requests import ASK_FOR_CODES
 
 T = TypeVar("T")
 HEALTHY = b'STATUS 13\r\n{"leader": 1}\r\n'
@@ -36,7 +37,7 @@ class Script:
         async with stream:
             received = b""
             async for chunk in stream:
-                received += chunk
+                received += chunk.removeprefix(ASK_FOR_CODES)
                 if not _is_complete(received):
                     continue
                 reply = self._reply_to(received)
@@ -68,7 +69,7 @@ class SlowServer(Script):
         """Serve one connection."""
         async with stream:
             async for chunk in stream:
-                reply = self._reply_to(bytes(chunk))
+                reply = self._reply_to(bytes(chunk).removeprefix(ASK_FOR_CODES))
                 assert reply is not None
                 if reply != HEALTHY:  # Wait by the client's clock, not by Trio's.
                     await trio.to_thread.run_sync(time.sleep, self._delay_seconds, abandon_on_cancel=True)
@@ -86,7 +87,7 @@ class HastyServer(Script):
     async def serve(self, stream: trio.SocketStream) -> None:
         """Serve one connection."""
         async with stream:
-            while await stream.receive_some() == b"status\r\n":
+            while (await stream.receive_some()).removeprefix(ASK_FOR_CODES) == b"status\r\n":
                 await stream.send_all(HEALTHY)
             await stream.send_all(self._reply)
 

@@ -66,10 +66,7 @@ def how_to_reach(servers: Sequence[Address]) -> str:
 
 
 def add_advice_on_locks(error: library.ClientError, client: library.Client) -> None:
-    """Extend the error about a full quota with the commands that the folder's protection allows.
-
-    The server can't say this itself, because released clients recognize the error by its text.
-    """
+    """Extend the error about a full quota with the commands that the folder's protection allows."""
     with suppress(library.ClientError):
         advice = (
             "`quintet-fs purge` removes them, and `quintet-fs keep` can shorten the rule. Either is permanent, so "

@@ -7,13 +7,13 @@ from contextlib import suppress
 from typing import Final
 
 from fileserver.client.core.messages import Reply, expect
-from fileserver.client.errors import BadRequestError, DeniedError
+from fileserver.client.errors import BadRequestError, DeniedError, with_reason
 from fileserver.client.session import status_in
-from fileserver.model.answers import Link
+from fileserver.model.answers import Link, Status
 from fileserver.model.commands import AddKey, Proposal
-from fileserver.model.errors import Invalid, Reason
+from fileserver.model.errors import Reason
 from fileserver.model.files import Name
-from fileserver.model.queries import GetStatus, Share
+from fileserver.model.queries import GetRights, GetStatus, Share
 from fileserver.model.s3.links import Endpoint
 from fileserver.protocol.requests import Request
 
@@ -46,19 +46,20 @@ async def make_link(
         else:
             endpoint = Endpoint.parse(url)
     except ValueError:
-        raise BadRequestError(f"{Reason.BAD_ENDPOINT.text()}; it is {url!r}") from None
+        why = f"{Reason.BAD_ENDPOINT.text()}; it is {url!r}"
+        raise with_reason(BadRequestError(why), Reason.BAD_ENDPOINT) from None
     query = Share(name, max(seconds, 0), str(endpoint).encode())
     try:
         return expect(Link, await call(query)).url
     except BadRequestError as refusal:
-        if not isinstance(refusal.error, Invalid) or refusal.reason is not Reason.NO_KEY:
+        if refusal.reason is not Reason.NO_KEY:
             raise
-        user = str(refusal.error.details[0]).encode()
+    user = str(expect(Status, await call(GetRights())).values["user"])
     from fileserver.client.access.users import random_key  # noqa: PLC0415 - it takes time, and few need it
 
     with suppress(DeniedError):  # The query's error says whom to ask.
-        await call(Proposal((AddKey(user, random_key().encode()),)))
-        on_new_key(user.decode())
+        await call(Proposal((AddKey(user.encode(), random_key().encode()),)))
+        on_new_key(user)
     return expect(Link, await call(query)).url
 
 

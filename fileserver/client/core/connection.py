@@ -34,7 +34,7 @@ from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
 from fileserver.model.answers import ChangePage, DumpHead, EventPage, FilePage, RulePage, UndoPage, VersionPage
 from fileserver.model.commands import DECLARATIONS, MemoryNeed, Proposal, memory_need
-from fileserver.model.errors import DENIED, NotApplied, Reason
+from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus, ListFiles, Locate, PreviewUndo, Watch
 from fileserver.model.s3.puts import small_put_in
@@ -65,7 +65,6 @@ _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""
-_DENIED_TO_USER: Final = "this needs a permission that you don't have: ask an admin for it"
 
 
 class Connection:
@@ -109,11 +108,7 @@ class Connection:
 
     def exception_for(self, reply: Reply) -> ClientError | AttemptError:
         """Return the exception for one of the `ERRORS` that has arrived here."""
-        exception = exception_for(reply, self.server)
-        # The server's frozen text advises to sign in.
-        if exception.error == DENIED and (self.is_signed_in or self._driver.has_certificate):
-            exception.args = (str(exception).replace(DENIED.message, _DENIED_TO_USER),)
-        return exception
+        return exception_for(reply, self.server, is_signed_in=self.is_signed_in or self._driver.has_certificate)
 
     def raise_if_error(self, item: Reply) -> None:
         """Raise the exception for an item that is one of the `ERRORS`."""

@@ -139,11 +139,11 @@ class Retries:
         """Return whether a refusal may hold only for this server.
 
         It may not have applied the cluster's upgrade yet. Or its `max_file_bytes` may be lower than that of a server
-        which is still executing an earlier attempt.
+        which is still executing an earlier attempt. A refusal without a known code could be one of these.
         """
         if error.reason is Reason.UPGRADING:
             return True
-        return self._unsettled is not None and error.reason in _LOCAL_REASONS
+        return self._unsettled is not None and error.reason in (*_LOCAL_REASONS, Reason.OTHER)
 
     def pause_after(self, failure: AttemptError, *, is_final: bool = False) -> float:
         """Return how many seconds to wait before the next attempt. With ``is_final``, give up instead.

@@ -12,6 +12,7 @@ from fileserver.client.errors import ProtocolError
 from fileserver.config import Address
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import Item, ReplyParser
+from fileserver.protocol.requests import ASK_FOR_CODES
 
 _LOOK_SECONDS: Final = 0.1
 """How often to look whether sent data still arrives."""
@@ -49,6 +50,7 @@ class Stream:
         """How much content the current requests have sent."""
         self._now: Final = driver.now
         self._server: Final = server
+        self._has_asked_for_codes = False
         self._heard_at = 0.0
         self.progress_at = 0.0
         """When the current wait began, or data last moved. The answer to a probe doesn't count."""
@@ -100,6 +102,9 @@ class Stream:
 
     async def send(self, pieces: Sequence[bytes], silence_seconds: float, probe: Probe | None = None) -> None:
         """Send all of the pieces. A server that answers the probe may read nothing for a while."""
+        if not self._has_asked_for_codes:
+            self._has_asked_for_codes = True
+            pieces = (ASK_FOR_CODES, *pieces)
         chunks = pieces if len(pieces) == 1 else joined(pieces)
         for data in chunks:
             left: bytes | memoryview = data

@@ -42,7 +42,7 @@ async def race(
                 raise NoConnectionError("timed out")
             if winner := attempts.take_winner():
                 return winner
-        raise NoConnectionError(attempts.why_failed)
+        raise NoConnectionError(attempts.why_failed) from attempts.error
 
 
 class _Attempts:
@@ -51,6 +51,7 @@ class _Attempts:
     def __init__(self) -> None:
         self.pending: Final[dict[Address, socket.socket]] = {}
         self.why_failed = ""
+        self.error: OSError | None = None
 
     def begin(self, endpoint: Address) -> None:
         try:
@@ -80,6 +81,7 @@ class _Attempts:
     def _fail(self, endpoint: Address, error: OSError) -> None:
         raise_if_from_alarm(error)
         self.why_failed = str(error.strerror or error)
+        self.error = error
         if endpoint in self.pending:
             self.pending.pop(endpoint).close()
 

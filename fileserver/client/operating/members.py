@@ -24,7 +24,6 @@ from fileserver.model.queries import GetStatus
 from fileserver.protocol.requests import Relay
 
 ANOTHER_SERVER: Final = "another server answers there"
-OUT_OF_REACH: Final = "can't be reached from here"
 _DIRECT_SECONDS: Final = 3.0
 
 
@@ -98,7 +97,13 @@ class Members(ExitStack):
         raise NoConnectionError("it isn't a member")
 
 
+def is_linked(status: ServerStatus, server_id: int) -> bool:
+    """Return whether the server with this status has a link to a member."""
+    return any(it.id == server_id and it.supported_version and it.alive is not False for it in status.servers)
+
+
 def why_silent(status: ServerStatus, server_id: int, why: str) -> str:
-    """Return why a member doesn't answer, and that it isn't down if the server with this status has a link to it."""
-    is_linked = any(it.id == server_id and it.supported_version and it.alive is not False for it in status.servers)
-    return f"{OUT_OF_REACH} ({why}), but server {status.id} has a link to it" if is_linked else why
+    """Return why a member doesn't answer, and that it isn't down if it `is_linked`."""
+    if is_linked(status, server_id):
+        return f"can't be reached from here ({why}), but server {status.id} has a link to it"
+    return why

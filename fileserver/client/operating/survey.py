@@ -11,7 +11,7 @@ import attrs
 
 from fileserver.client.client import Client
 from fileserver.client.errors import ClientError, UnreachableError
-from fileserver.client.operating.members import ANOTHER_SERVER, Members, why_silent
+from fileserver.client.operating.members import ANOTHER_SERVER, Members, is_linked, why_silent
 from fileserver.client.session import BlockingDriver, NoConnectionError, run, status_in
 from fileserver.config import Address
 from fileserver.model.admin import RELAY_SECONDS
@@ -36,6 +36,10 @@ class Row:
     """Whether the user has given the address, rather than a server or the login."""
     via: Address | None = None
     """The address that has supplied the status, unless that is the member's own."""
+    cause: BaseException | None = None
+    """The error at the root of why the status is unavailable, such as a ConnectionRefusedError."""
+    is_out_of_reach: bool = False
+    """Whether the member can't be asked from here, although another one has a link to it."""
 
     @property
     def answers(self) -> bool:
@@ -107,34 +111,38 @@ def _complete(rows: Sequence[Row], earlier: Sequence[Row], entry: Address, tls: 
             server_id = row.server_id or 0
             status = row.status
             via = None
+            is_out_of_reach = False
             if isinstance(status, str) or status.id != server_id or status not in ours:
                 if not isinstance(status, str):
                     status = ANOTHER_SERVER
                 try:
                     reply = members.relay(server_id, GetStatus())
                     status = status_in(reply) if reply else why_silent(members.status, server_id, status)
+                    is_out_of_reach = not reply and is_linked(members.status, server_id)
                     via = entry
                 except ClientError as error:  # A refusal at its own address would suggest that it is down.
                     status = str(error)
-            completed.append(attrs.evolve(row, status=status, via=via))
+            completed.append(attrs.evolve(row, status=status, via=via, is_out_of_reach=is_out_of_reach))
     return completed
 
 
 def _ask(addresses: Sequence[Address], tls: TlsFiles | None, seconds: float) -> list[Row]:
     """Ask all servers at the same time, since each that is unreachable takes the whole time."""
     with ThreadPoolExecutor(max(len(addresses), 1)) as threads:
-        return [*map(Row, addresses, threads.map(partial(_status_of, tls=tls, seconds=seconds), addresses))]
+        return [*threads.map(partial(_row_of, tls=tls, seconds=seconds), addresses)]
 
 
-def _status_of(address: Address, tls: TlsFiles | None, seconds: float) -> ServerStatus | str:
+def _row_of(address: Address, tls: TlsFiles | None, seconds: float) -> Row:
     """Return the server's status, or why it is unavailable."""
     try:
         with Client([address], timeout_seconds=seconds, tls=tls) as client:
-            return ServerStatus.parse(client.status())
-    except UnreachableError as error:
-        return error.why
+            return Row(address, ServerStatus.parse(client.status()))
     except ClientError as error:
-        return str(error).removeprefix(f"{address}: ")
+        why = error.why if isinstance(error, UnreachableError) else str(error).removeprefix(f"{address}: ")
+        cause: BaseException = error
+        while cause.__cause__ is not None and not isinstance(cause, OSError):
+            cause = cause.__cause__
+        return Row(address, why, cause=cause)
 
 
 def _is_same(one: Address, other: Address) -> bool:

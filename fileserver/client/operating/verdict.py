@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from ssl import SSLCertVerificationError
 
 import attrs
 
-from fileserver.client.operating.members import ANOTHER_SERVER, OUT_OF_REACH
+from fileserver.client.operating.members import ANOTHER_SERVER
 from fileserver.client.operating.survey import Row, newest_of, of_one_cluster
 from fileserver.model.health.problems import CRITICAL, named, problems_of
 from fileserver.model.health.status import MemberStatus, ServerStatus
+from raftnode.network.tls.certificates import is_refusal
 
 _STOP_ALL_CHANGES = frozenset({"read_only", "memory_full", "restoring"})
 """The kinds of problems that a majority of healthy servers doesn't make up for."""
@@ -165,19 +167,21 @@ def _why_unusable(row: Row) -> str:
 
 def _why_silent(member: MemberStatus, rows: Sequence[Row], newest: ServerStatus) -> str:
     server = f"server {member.id} at {member.client}"
-    why = next((str(row.status) for row in rows if row.server_id == member.id), "")
+    row = next((row for row in rows if row.server_id == member.id), None)
+    why, cause = (str(row.status), row.cause) if row else ("", None)
     if why == ANOTHER_SERVER:
         return f"{server} isn't running: {why}. Check the configuration on that machine."
-    if "certificate" in why:
+    if isinstance(cause, SSLCertVerificationError) or (isinstance(cause, OSError) and is_refusal(cause)):
         return f"{server} can't be asked: {why}. Compare its certificates with those on this machine."
-    if why.startswith(OUT_OF_REACH):
+    if row and row.is_out_of_reach:
         return f"{server} {why}. Name an address that leads to it, or check its links and its release."
     advice = "Start it, or see its server.log."
     if newest.leader is None:
         advice += f" If it has a new address, list it in the cluster.json of server {newest.id}."
     elif not member.voter:
         advice += f" If its join was interrupted, run that again, or `quintet-fs members remove {member.id}`."
-    if "refused" not in why:  # A fast disk is flushed by the event loop, so a sudden hang silences the whole server.
+    if not isinstance(cause, ConnectionRefusedError):
+        # A fast disk is flushed by the event loop, so a sudden hang silences the whole server.
         advice += " If it is running, check whether its disk hangs."
     detail = f": {why}" if why else ""
     return f"{server} doesn't answer{detail}. {advice}"

@@ -25,7 +25,7 @@ from fileserver.client.core.messages import LONG_BYTES, Reply, status_in
 from fileserver.client.core.session import Session
 from fileserver.client.core.uploads import Upload
 from fileserver.client.drivers.blocking import BlockingDriver
-from fileserver.client.errors import BadRequestError
+from fileserver.client.errors import BadRequestError, with_reason
 from fileserver.client.streaming.local_file import ChangeGuard, FileReader, FileWriter, Readable
 from fileserver.client.streaming.transfers import refuse_exhausted, rereading_for
 from fileserver.model.commands import Proposal, TransactionCommand
@@ -130,7 +130,8 @@ class Attachments:
             if size_bytes > _COPIED_BYTES_MAX:  # An endless stream must not fill the local disk.
                 bytes_max = bytes_max or status_in(await self._session.call(GetStatus())).max_file_bytes
                 if bytes_max and size_bytes > bytes_max:
-                    raise BadRequestError(Reason.TRANSACTION_TOO_LARGE.text(bytes_max))
+                    reason = Reason.TRANSACTION_TOO_LARGE
+                    raise with_reason(BadRequestError(reason.text(bytes_max)), reason)
             await writer.write([piece])
         if not size_bytes:
             await refuse_exhausted(command, file, reader)

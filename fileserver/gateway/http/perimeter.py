@@ -7,11 +7,11 @@ from collections.abc import Callable
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError
+from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, with_reason
 from fileserver.config import Address
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.upstreams import Principal, Upstreams
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import problem_with
 from fileserver.host.ports.perimeter import MemberMachines, is_external, is_private, is_proxied
 from fileserver.model.errors import Busy, Reason, Redirect
 from fileserver.model.queries import GetRights
@@ -41,7 +41,7 @@ class Perimeter:
             return
         await self._catch_up()
         if not self.has_users():
-            raise Problem(HTTPStatus.FORBIDDEN, Reason.NO_USERS.text())
+            raise problem_with(HTTPStatus.FORBIDDEN, Reason.NO_USERS)
 
     async def lacks_users(self) -> bool:
         """Return whether the cluster has no users. Raises ClientError if the server can't know that yet."""
@@ -70,7 +70,7 @@ def as_shown_to(request: Request | None, error: Exception) -> Exception:
     if request.user() or not is_external(request.address, request.headers):
         return error
     kind = NotAppliedError if isinstance(error, NotAppliedError) else OutcomeUnknownError
-    return kind(Reason.UNAVAILABLE.text())
+    return with_reason(kind(Reason.UNAVAILABLE.text()), Reason.UNAVAILABLE)
 
 
 def _describes_cluster(error: ClientError) -> bool:

@@ -25,7 +25,7 @@ from fileserver.gateway.rest import idempotency, page_cookie
 from fileserver.gateway.rest.arguments import path_of_url, stated_size
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import Problem, problem_with
 from fileserver.host.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX
 from fileserver.host.http.origins import CHANGING_GETS
 from fileserver.model.errors import Reason
@@ -124,19 +124,19 @@ def _challenge(request: Request) -> str:
     return _BEARER if is_script else f"{_BEARER}, {_BASIC}"  # wget and urllib send a token only when asked for Basic.
 
 
-def _unauthorized(request: Request, detail: str) -> Problem:
+def _unauthorized(request: Request, detail: str, reason: Reason = Reason.SIGN_IN_FIRST) -> Problem:
     """Return the problem of a client that has to sign in."""
     request.is_unauthenticated = True
     headers = {"WWW-Authenticate": _challenge(request)}
     if _cookie_credentials(request):
         headers |= page_cookie.deletion(request)
-    return Problem(HTTPStatus.UNAUTHORIZED, detail, headers)
+    return Problem(HTTPStatus.UNAUTHORIZED, detail, headers, reason=reason)
 
 
 def sign_in_needed(request: Request) -> Problem:
     """Return the refusal for an unauthenticated external client that asks for the cluster's details."""
     if principal_of(request).sign_in:
-        return _unauthorized(request, _WRONG_TOKEN)
+        return _unauthorized(request, _WRONG_TOKEN, Reason.WRONG_TOKEN)
     return _unauthorized(request, f"through a proxy or from a public address, this is only for users; {_HOW}")
 
 
@@ -182,8 +182,9 @@ class Authenticator:
             why = f"this needs a permission; {_HOW}; signing in on the page doesn't count outside the page"
             return _unauthorized(request, why)
         if error.reason is Reason.WRONG_TOKEN or (principal.sign_in and not await self._has_right_token(principal)):
-            return _unauthorized(request, _WRONG_TOKEN)
-        return Problem(HTTPStatus.FORBIDDEN, "this needs a permission that you don't have; ask an admin")
+            return _unauthorized(request, _WRONG_TOKEN, Reason.WRONG_TOKEN)
+        why = "this needs a permission that you don't have; ask an admin"
+        return Problem(HTTPStatus.FORBIDDEN, why, reason=error.reason)
 
     async def describe(self, request: Request, _upstream: Upstream) -> Response:
         """Answer a GET."""
@@ -202,7 +203,7 @@ class Authenticator:
         request.is_unauthenticated = True
         given = await _form_credentials(request)
         if not await self._has_right_token(principal_of(request)._replace(sign_in=given)):
-            raise Problem(HTTPStatus.UNAUTHORIZED, _WRONG_TOKEN, {"WWW-Authenticate": _BEARER})
+            raise problem_with(HTTPStatus.UNAUTHORIZED, Reason.WRONG_TOKEN, headers={"WWW-Authenticate": _BEARER})
         headers = page_cookie.issue(b"%b:%b" % (given.name, given.token), is_secure=_uses_https(request))
         return Response(HTTPStatus.NO_CONTENT, headers)
 

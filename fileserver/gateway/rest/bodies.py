@@ -16,6 +16,7 @@ from fileserver.gateway.rest.digests import verified
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Command
+from fileserver.model.errors import Reason
 
 SMALL_BYTES_MAX: Final = 64 * 1024
 _FORM_DELIMITER: Final = b"--"
@@ -77,7 +78,7 @@ async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Bo
     def check(size: int) -> None:
         if present_bytes + size > size_max:
             why = f"the file would become larger than {size_max} bytes, which is the limit"
-            raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
+            raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why, reason=Reason.TOO_LARGE)
 
     async def arriving() -> AsyncIterator[bytes]:
         size = 0

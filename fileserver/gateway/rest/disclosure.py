@@ -43,7 +43,9 @@ class Disclosure:
         if not (await self._perimeter.lacks_users() or await self._is_signed_in(request)):
             problem = sign_in_needed(request)
             if cluster_id := await self._completed_id(request):
-                raise DetailedProblem(problem.status, problem.detail, {"cluster_id": cluster_id}, problem.headers)
+                raise DetailedProblem(
+                    problem.status, problem.detail, {"cluster_id": cluster_id}, problem.headers, reason=problem.reason
+                )
             raise problem
 
     async def _completed_id(self, request: Request) -> str | None:

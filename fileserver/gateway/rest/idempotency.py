@@ -146,7 +146,9 @@ async def _attempt(handling: Awaitable[Response], request: Request, upstream: Ke
         await asyncio.sleep(0)  # An upload may just have cancelled its wait for the body.
         response = problems.response_for(problem, request)
         if len(Outcome.fixed(response).encode()) > _OUTCOME_BYTES_MAX:
-            shortened = Problem(problem.status, problem.detail[:_SHORT_DETAIL_LENGTH], problem.headers)
+            shortened = Problem(
+                problem.status, problem.detail[:_SHORT_DETAIL_LENGTH], problem.headers, reason=problem.reason
+            )
             response = problems.response_for(shortened, request)
     if not upstream.has_receipt:
         await upstream.keep(response)
@@ -276,7 +278,9 @@ class KeyedUpstream(Upstream):
             reply = await send()
         except BadRequestError as error:
             if error.reason is Reason.UPGRADING:  # The next attempt may well succeed, so this must get no receipt.
-                raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error), {"Retry-After": "1"}) from None
+                raise Problem(
+                    HTTPStatus.SERVICE_UNAVAILABLE, str(error), {"Retry-After": "1"}, reason=error.reason
+                ) from None
             raise
         self.has_receipt = True
         if type(reply) is not Replayed:

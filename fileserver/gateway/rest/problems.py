@@ -13,7 +13,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.responses import json_response
 from fileserver.host.http import event_streams
-from fileserver.host.http.errors import MEDIA_TYPE, Problem
+from fileserver.host.http.errors import MEDIA_TYPE, Problem, problem_with
 from fileserver.model import errors
 
 _log: Final = logging.getLogger(__name__)
@@ -39,9 +39,15 @@ class DetailedProblem(Problem):
     """A problem whose document has further members."""
 
     def __init__(
-        self, status: HTTPStatus, detail: str, members: Mapping[str, Any], headers: Mapping[str, str] | None = None
+        self,
+        status: HTTPStatus,
+        detail: str,
+        members: Mapping[str, Any],
+        headers: Mapping[str, str] | None = None,
+        *,
+        reason: errors.Reason | None = None,
     ) -> None:
-        super().__init__(status, detail, headers)
+        super().__init__(status, detail, headers, reason=reason)
         self._members: Final = members
 
     def document(self) -> dict[str, Any]:
@@ -76,6 +82,13 @@ def response_for(error: Exception, request: Request | None) -> Response:
 
 def problem_for(exception: Exception) -> Problem:
     """Return what an exception means in HTTP."""
+    problem = _without_reason(exception)
+    if isinstance(exception, ClientError):
+        problem.reason = exception.reason
+    return problem
+
+
+def _without_reason(exception: Exception) -> Problem:
     match exception:
         case Problem():
             return exception
@@ -94,7 +107,7 @@ def problem_for(exception: Exception) -> Problem:
                 return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {why}", _RETRY)
             return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {why}")
     _log.error("an HTTP request has failed", exc_info=exception)
-    return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, errors.Reason.BUG.text())
+    return problem_with(HTTPStatus.INTERNAL_SERVER_ERROR, errors.Reason.BUG)
 
 
 def _problem_of(error: errors.Error) -> Problem | None:
@@ -109,7 +122,7 @@ def _problem_of(error: errors.Error) -> Problem | None:
         case errors.Gone(oldest):
             return Problem(HTTPStatus.GONE, f"the history begins with version {oldest}")
         case errors.Invalid():
-            return Problem(_STATUS_OF_REASONS.get(error.reason, HTTPStatus.BAD_REQUEST), error.shown_message)
+            return Problem(_STATUS_OF_REASONS.get(error.reason, HTTPStatus.BAD_REQUEST), error.message)
         case errors.Denied():
             return Problem(HTTPStatus.FORBIDDEN, error.message)
         case errors.Busy():

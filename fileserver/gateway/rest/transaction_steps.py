@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
 from fileserver.gateway.rest.arguments import checked_name, refuse_timestamp
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import Problem, problem_with
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, TRANSACTION_COMMANDS_MAX, Command, content_in
 from fileserver.model.content.contents import Content, as_content, size_of
@@ -61,7 +61,7 @@ def parse_steps(body: bytes | bytearray, size_max: int) -> tuple[Command, ...]:
             raise Problem(HTTPStatus.BAD_REQUEST, why)
     parsed = tuple(_Step(index, step).command(size_max) for index, step in enumerate(steps))
     if sum(size_of(content_in(command)) for command in parsed) > size_max:
-        raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE.text(size_max))
+        raise problem_with(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE, size_max)
     return parsed
 
 

@@ -31,7 +31,7 @@ from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-from fileserver.host.http.errors import MEDIA_TYPE, Problem
+from fileserver.host.http.errors import MEDIA_TYPE, Problem, problem_with
 from fileserver.host.http.responses import Response
 from fileserver.model.errors import Reason
 from fileserver.model.health.problems import problems_of
@@ -81,7 +81,8 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
         return text_response(HTTPStatus.OK, "", {"Allow": _METHODS})
     if path not in RAW_PATHS:
         why = f"only the probes work here at the moment: {gateway_trouble or 'the gateway is missing'}"
-        return response_for(Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": str(RETRY_SECONDS)}))
+        retry = {"Retry-After": str(RETRY_SECONDS)}
+        return response_for(Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, retry, reason=Reason.UNAVAILABLE))
     if method not in {b"GET", b"HEAD"}:
         return text_response(HTTPStatus.METHOD_NOT_ALLOWED, "only GET and HEAD are allowed\n", {"Allow": _METHODS})
     if path == b"/livez":
@@ -113,7 +114,7 @@ def respond_to_external(method: bytes, raw_path: bytes, status: Status) -> Respo
         response = respond(method, raw_path, status, str)
         return response if method == b"OPTIONS" else only_readiness(response)
     retry = {"Retry-After": str(RETRY_SECONDS)}
-    return response_for(Problem(HTTPStatus.SERVICE_UNAVAILABLE, Reason.UNAVAILABLE.text(), retry))
+    return response_for(problem_with(HTTPStatus.SERVICE_UNAVAILABLE, Reason.UNAVAILABLE, headers=retry))
 
 
 def _readiness(status: ServerStatus, gateway_trouble: str) -> str:

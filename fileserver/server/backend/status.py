@@ -55,7 +55,8 @@ def status_of(
     raft = node.raft
     disk_wait_seconds = max(node.disk_wait_us, blobs.disk_wait_us) / 1_000_000
     failure = describe_hung_disk(raft.server_id, disk_wait_seconds)
-    if failure is None and (error := _failure(node, store, blobs)):
+    error = None if failure else _failure(node, store, blobs)
+    if error is not None:
         failure = error.message
     servers = _status_of_members(node, config, protection_of)
     reserve = node.disk_space.reserve
@@ -92,6 +93,7 @@ def status_of(
         allowance_used_up=node.refuses_changes and node.disk_space.allowance_left_bytes <= 0,
         memory_full=memory.refusal is not None and not node.disk_space.may_fall_behind,
         failure=failure,
+        failure_code=None if error is None else error.reason.code,
         users=len(store.users.by_name),
         # A server that has just joined has never had users.
         open_to_anyone=bool(config.authority_key and store.users and store.users.rights(None).write),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import partial
-from itertools import islice
+from itertools import islice, repeat
 from typing import Final
 
 import attrs
@@ -88,10 +88,10 @@ _READS: Final = frozenset(
 """The queries that share a group. The others are rare, or change how later requests are treated."""
 _UNSCREENED_BYTES_MAX: Final = PIECE_BYTES // 2
 """How much of a transaction to queue for a client that may write nothing. As much again may be unparsed."""
-_WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
-_NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
-_WATCH_NEEDS_INPUT: Final = encode_error(invalid("the end of the input ends a watch; keep the sending side open"))
-_NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start one with begin"))
+_WATCHING: Final = invalid("this connection is watching; send unwatch first")
+_NOT_WATCHING: Final = invalid("this connection isn't watching")
+_WATCH_NEEDS_INPUT: Final = invalid("the end of the input ends a watch; keep the sending side open")
+_NO_TRANSACTION: Final = invalid("there is no transaction; start one with begin")
 _NO_MEMORY_FOR_LISTING: Final = Busy(Reason.LISTING_MEMORY_FULL, retry_seconds=5)
 
 
@@ -129,7 +129,7 @@ class LineConversation(Conversation[Request]):
         """Whether the client is the gateway."""
 
     def _encode_error(self, error: Error) -> bytes:
-        return encode_error(error)
+        return encode_error(error, self._parser.wants_codes)
 
     def _bytes_in(self, request: Request) -> int:
         size = len(subject_of(request) or b"")
@@ -197,7 +197,7 @@ class LineConversation(Conversation[Request]):
         if self._transaction is not None:
             self._continue_transaction(self._transaction, request)
         elif self._watch is not None and not _is_allowed_during(self._watch, request):
-            self._reply_at_once(_WATCHING)
+            self._reply_at_once(self._encode_error(_WATCHING))
         elif self.input.staging is not None and type(request) is Proposal:
             if self._check is not None:
                 request = self._check.corrected_request(request)
@@ -310,7 +310,7 @@ class LineConversation(Conversation[Request]):
             case ActAs() | ReportSignature() | GetKey() | Locate() | GetBucket(is_for_gateway=True) if (
                 not self.is_relayed
             ):
-                self._reply_at_once(encode_error(self._service.access.deny(self, "key", request.name)))
+                self._reply_at_once(self._encode_error(self._service.access.deny(self, "key", request.name)))
             case ActAs():
                 self._service.access.act_as(self, Author(request.name, request.credential))
                 self._is_counted = request.is_counted
@@ -329,9 +329,9 @@ class LineConversation(Conversation[Request]):
                 self._transaction = self._new_transaction()
                 self._reply_at_once(OK)
             case Commit() | Abort() | More() | Trailer() | Proposal():  # The proposal is a check.
-                self._reply_at_once(_NO_TRANSACTION)
+                self._reply_at_once(self._encode_error(_NO_TRANSACTION))
             case Unwatch():
-                self._reply_at_once(_NOT_WATCHING if self._watch is None else OK)
+                self._reply_at_once(self._encode_error(_NOT_WATCHING) if self._watch is None else OK)
                 self._end_watch()
             case Help():
                 self.tally.others += 1
@@ -344,7 +344,7 @@ class LineConversation(Conversation[Request]):
                 self._begin_query(request)
 
     def _reject(self, request: BadRequest) -> None:
-        reply = self._note_refusal(request, encode_error(invalid(request.why)))
+        reply = self._note_refusal(request, self._encode_error(invalid(request.why, request.reason)))
         if request.close:
             self._close_after(reply)
         else:
@@ -358,7 +358,7 @@ class LineConversation(Conversation[Request]):
             if self._service.relay is None:
                 self._complete(encode_answer(NOT_RELAYED))
             else:
-                self._service.relay(self, query, self._complete)
+                self._service.relay(self, query, self._parser.wants_codes, self._complete)
             return
         if isinstance(query, GetStatus):  # The status explains failures, and the gateway needs it for itself.
             error = None if self.is_relayed else self._service.count_request(self)
@@ -447,7 +447,7 @@ class LineConversation(Conversation[Request]):
             proposal = transaction.commit(request.once)
             if not isinstance(proposal, Proposal):
                 self.input.close_staging()
-                self._reply_at_once(encode_error(proposal))
+                self._reply_at_once(self._encode_error(proposal))
             elif transaction.is_denied:
                 self._deny(proposal)
             elif self.input.staging is None:
@@ -459,7 +459,7 @@ class LineConversation(Conversation[Request]):
             self._screen(partial(self._deny_transaction, transaction, request))
         else:
             error = transaction.add(request)
-            reply = QUEUED if error is None else encode_error(error)
+            reply = QUEUED if error is None else self._encode_error(error)
             if isinstance(request, BadRequest) and request.close:
                 self._close_after(reply)
             else:
@@ -501,18 +501,19 @@ class LineConversation(Conversation[Request]):
                 denial = self._service.access.denial(self)
                 if denial is not DENIED:
                     results = [_with_denial(each, denial) for each in results]
+        with_codes = self._parser.wants_codes
         if self._owed:
             # Each transaction is encoded separately: `zip` wraps each result and proposal in a tuple of one.
-            self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
+            self._complete_transactions(map(encode_results, zip(results), zip(proposals), repeat(with_codes)))
         else:
-            self._complete(encode_results(results, proposals))
+            self._complete(encode_results(results, proposals, with_codes))
 
     def failed(self, error: Error) -> None:
         """Reply to all requests in flight with an error."""
         if self._owed:
             self._log_failure(self.tally.proposals, error)
             self._note_failure(error, self._in_flight)
-            self._complete_transactions([encode_error(error)] * self._in_flight)
+            self._complete_transactions([self._encode_error(error)] * self._in_flight)
         else:
             super().failed(error)
 
@@ -525,7 +526,7 @@ class LineConversation(Conversation[Request]):
             found = self._service.read(self, request.name, request.version, "read")
             if isinstance(found, Contents):
                 return encode_contents(found)
-            return None if found is None else encode_error(found)
+            return None if found is None else self._encode_error(found)
         if self.is_relayed and type(request) is ReadRange and self._is_small(request):
             return self._answer_query(request)  # So is a small get of S3.
         return self._service.run_unit(self, request, self._answer_query, request)
@@ -544,7 +545,7 @@ class LineConversation(Conversation[Request]):
             if isinstance(query, Watch):
                 return self._begin_watch(query)
             if isinstance(query, GetProgress):
-                return _NOT_WATCHING if self._watch is None else self._report_progress(self._watch)
+                return self._encode_error(_NOT_WATCHING) if self._watch is None else self._report_progress(self._watch)
             if isinstance(query, Locate):
                 return self._locate(query)
         answer = self._service.answer(self, query)
@@ -556,7 +557,7 @@ class LineConversation(Conversation[Request]):
         if type(query) is Stop and type(answer) is Done:
             self.stops_server = True
             self._close_after(OK)
-        return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
+        return encode_answer(answer) if isinstance(answer, Answer) else self._encode_error(answer)
 
     def _locate(self, query: Locate) -> Reply | None:
         self._located = None
@@ -564,14 +565,15 @@ class LineConversation(Conversation[Request]):
         if isinstance(found, Excerpt):
             self._located = LocatedRange(query, found)
             return encode_answer(self._located.locations())
-        return encode_error(found) if isinstance(found, Error) else None
+        return self._encode_error(found) if isinstance(found, Error) else None
 
     def _stream(self, query: StreamQuery) -> LongReply:
         service = self._service
         states_version = self.is_relayed and type(query) is ListFiles and query.with_details
         version = service.store.version if states_version else None
         with closing(service.streams.open(self, query)) as items:
-            chunks = encode_stream(query, map(self._inspect_item, items), self._grow_listing, version)
+            inspected = map(self._inspect_item, items)
+            chunks = encode_stream(query, inspected, self._grow_listing, version, self._parser.wants_codes)
             try:
                 while not (first := service.run_unit(self, query, chunks.__next__)):
                     yield first
@@ -604,7 +606,7 @@ class LineConversation(Conversation[Request]):
     def _begin_watch(self, query: Watch) -> Reply:
         watch = self._service.watches.add(self, query, self._send_events)
         if not isinstance(watch, Subscription):
-            return encode_error(watch)
+            return self._encode_error(watch)
         self._watch = watch
         self.tally.is_watching = True
         return encode_answer(Watching(watch.last_sent))
@@ -644,7 +646,7 @@ class LineConversation(Conversation[Request]):
         elif self._watch is None:
             super().end_with(error)
         else:
-            self._close_after(encode_error(error))
+            self._close_after(self._encode_error(error))
 
     def resume(self) -> None:
         """Schedule a turn, also for the watch."""
@@ -661,7 +663,7 @@ class LineConversation(Conversation[Request]):
 
     def _reply_to_end_of_input(self) -> bytes:
         # A closed sending side looks the same as a client that is gone, whose watch mustn't stay.
-        return b"" if self._watch is None else _WATCH_NEEDS_INPUT
+        return b"" if self._watch is None else self._encode_error(_WATCH_NEEDS_INPUT)
 
     def _end_watch(self) -> None:
         if self._watch is not None:

@@ -20,7 +20,7 @@ from fileserver.model.errors import invalid
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import encode_answer, encode_error
-from fileserver.protocol.requests import Relay
+from fileserver.protocol.requests import ASK_FOR_CODES, Relay
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.output import Reply
 from fileserver.server.service.caller import Caller
@@ -52,22 +52,22 @@ class Relays:
         self._service.relay = lambda *arguments: self._nursery.start_soon(self._pass_on, *arguments)
         self._node.receivers |= {_QUESTION: self._receive, _ANSWER: self._receive}
 
-    async def _pass_on(self, caller: Caller, relay: Relay, done: Callable[[Reply], None]) -> None:
-        done(await self._reply_to(caller, relay))
+    async def _pass_on(self, caller: Caller, relay: Relay, with_codes: bool, done: Callable[[Reply], None]) -> None:
+        done(await self._reply_to(caller, relay, with_codes))
         self._node.wake()
 
-    async def _reply_to(self, caller: Caller, relay: Relay) -> Reply:
+    async def _reply_to(self, caller: Caller, relay: Relay, with_codes: bool) -> Reply:
         is_admin = self._service.access.rights(caller).has_all
         author = caller.author or ANONYMOUS
         if not (is_admin or relay.is_for_status):  # Before parsing, which is charged to nobody.
-            return encode_error(self._service.access.deny(caller, "relay"))
+            return encode_error(self._service.access.deny(caller, "relay"), with_codes)
         parser = RequestParser()
         parser.feed(relay.request)
         requests = parser.next_requests(2)
         is_one_request = len(requests) == 1 and not parser.in_request
         request = requests[0] if is_one_request else None
         if not isinstance(request, Relayable):
-            return encode_error(_NOT_RELAYABLE)
+            return encode_error(_NOT_RELAYABLE, with_codes)
         server_id = relay.server_id
         if server_id == LEADER:
             server_id = self._node.raft.leader_id or 0
@@ -79,7 +79,8 @@ class Relays:
         number = b"%d %d" % (self._node.options.started_at_ms, next(self._numbers))
         self._waiting[number], replies = trio.open_memory_channel[bytes](1)
         sender = author.name, b"%d" % author.credential, caller.address.encode()
-        self._send(server_id, _QUESTION, number, b"".join(encode_request(request)), *sender)
+        encoded = (ASK_FOR_CODES if with_codes else b"") + b"".join(encode_request(request))
+        self._send(server_id, _QUESTION, number, encoded, *sender)
         with trio.move_on_after(RELAY_SECONDS):
             return await replies.receive()
         self._waiting.pop(number, None)

@@ -13,7 +13,6 @@ from fileserver.host.ports.listeners import other_machine
 from fileserver.model.admin import Relayable
 from fileserver.model.errors import Busy, Reason
 from fileserver.model.queries import SignIn
-from fileserver.protocol.replies import encode_error
 from fileserver.protocol.requests import Introduce, Quit, Relay, Request
 from fileserver.server.frontends.conversation import Conversation, discard
 from fileserver.server.frontends.input import Sink
@@ -43,7 +42,7 @@ class ReservedConversation(LineConversation):
     def refuse(self) -> None:
         """Close with the usual refusal, unless the client would take that for the reply to a request in flight."""
         if not (self._in_flight or self.output.is_closed):
-            self._close_after(encode_error(_TOO_MANY))
+            self._close_after(self._encode_error(_TOO_MANY))
 
     def _begin_group(self, budget: int) -> None:
         if isinstance(self.input.requests[0], Relayable | Relay | SignIn | Introduce | Quit):
@@ -51,7 +50,7 @@ class ReservedConversation(LineConversation):
             super()._begin_group(budget)
         else:
             self.input.requests.pop(0)
-            self._close_after(encode_error(_TOO_MANY))
+            self._close_after(self._encode_error(_TOO_MANY))
 
     def _sink_for(self, request: Request, size: int) -> Sink:
         return discard

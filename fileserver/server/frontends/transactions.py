@@ -122,7 +122,7 @@ class Transaction:
         if isinstance(request, Proposal):
             return self._add_change(request, announced_bytes)
         if isinstance(request, BadRequest):
-            return self._refuse(request.why)
+            return self._refuse(request.why, request.reason)
         if isinstance(request, More):
             return self._add_content(request, announced_bytes)
         if isinstance(request, Trailer):
@@ -187,7 +187,7 @@ class Transaction:
         if self._content_bytes + size > self._max_bytes:
             # Clients use a transaction for one file of unknown size, too.
             reason = Reason.CONTENT_TOO_LARGE if is_alone else Reason.TRANSACTION_TOO_LARGE
-            return self._refuse(reason.text(self._max_bytes))
+            return self._refuse(reason.text(self._max_bytes), reason)
         own_bytes = self._held_bytes
         if self._staging is not None:
             own_bytes += self._staging.held_bytes
@@ -243,10 +243,10 @@ class Transaction:
                 return self._refuse(_TOO_MANY_ATTRIBUTES) if is_too_large else None
         return self._refuse("trailer must follow write, cas or upload-part")
 
-    def _refuse(self, why: str) -> Error:
+    def _refuse(self, why: str, reason: Reason = Reason.OTHER) -> Error:
         if self._error in (None, MEMORY_FULL):  # Trying again wouldn't help.
-            self._fail(invalid(f"nothing was changed, because a request was refused: {why}"))
-        return invalid(why)
+            self._fail(invalid(f"nothing was changed, because a request was refused: {why}", reason))
+        return invalid(why, reason)
 
     def _fail(self, error: Error) -> None:
         self._error = error

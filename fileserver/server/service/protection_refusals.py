@@ -1,6 +1,6 @@
 """Adds to a refusal until when its version is protected.
 
-The store can't, since its results have to be the same in every release. Released clients recognize the reason by its
+The store can't, since its results have to be the same in every release. Clients of 0.13.0 recognize the reason by its
 text, so the addition follows the file's name, as part of that detail.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fileserver.model.commands import Aborted, Result
-from fileserver.model.errors import HAS_LEGAL_HOLD, Invalid, Reason
+from fileserver.model.errors import PROTECTED_BY_HOLD, Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Fate
 from fileserver.protocol.details import json_date
@@ -24,10 +24,11 @@ def with_protection_date(result: Result, store: Store, fates: Callable[[list[Nam
         return result
     version, shown_name = error.details
     name = store.refused_names.get(int(version))
-    clause = "" if name is None else _describe(fates([name]).of(name, int(version)))
-    if not clause:  # The client has repeated a request, whose result is from long ago.
+    fate = None if name is None else fates([name]).of(name, int(version))
+    if fate is None or not (clause := _describe(fate)):  # The client has repeated a request from long ago.
         return result
-    dated = Invalid(Reason.PROTECTED, (version, f"{shown_name}, which {clause},"))
+    details = version, f"{shown_name}, which {clause},"
+    dated = Invalid(Reason.PROTECTED, details, text=PROTECTED_BY_HOLD.format(*details) if fate.legal_hold else "")
     return Aborted(dated, result.position) if isinstance(result, Aborted) else dated
 
 
@@ -37,5 +38,5 @@ def _describe(fate: Fate) -> str:
         until = "at least until" if fate.protected_while_current else "until"
         parts.append(f"must stay {until} {json_date(fate.protected_until)}")
     if fate.legal_hold:
-        parts.append(HAS_LEGAL_HOLD)
+        parts.append("has a legal hold")
     return " and ".join(parts)

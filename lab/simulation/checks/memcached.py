@@ -146,4 +146,4 @@ def _is_refused(outcome: Outcome, lines: list[bytes]) -> bool:
     error = outcome.error if isinstance(outcome, Aborted) else outcome
     if not isinstance(error, Invalid) or error.reason not in (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT, Reason.IN_USE):
         return False
-    return lines == [f"CLIENT_ERROR {error.shown_message}".encode()]
+    return lines == [f"CLIENT_ERROR {error.message}".encode()]

@@ -76,8 +76,9 @@ def requests():
 
 def reasons():
     from fileserver.model.errors import Reason
+    from fileserver.protocol.replies import RELEASED_SENTENCES
 
-    return (f"reason {reason.name}: {reason.value}" for reason in Reason)
+    return (f"reason {reason.name}: {RELEASED_SENTENCES.get(reason, reason.value)}" for reason in Reason)
 
 
 def configuration():

@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import Collection
 from pathlib import Path
+from ssl import SSLCertVerificationError
 from typing import Any
 
 import pytest
@@ -22,6 +23,8 @@ from fileserver.model.health.status import MemberStatus, ServerStatus
 from tests.support.programs import invoke, one_line
 
 DOWN = "Connection refused"
+UNTRUSTED = "its certificate isn't signed by a trusted authority"
+CAUSES = {DOWN: ConnectionRefusedError(), UNTRUSTED: SSLCertVerificationError()}
 LEARNER = {"voter": False, "wanted": False}
 OVERDUE = {"last_backup": "2030-01-01T00:00Z", "date": "2030-01-03T00:00Z", "backup_age_max_seconds": 3600}
 DAMAGED = {"content": {"damaged_files": 1}}
@@ -42,16 +45,15 @@ def verdict(
         it if isinstance(it, str) else ServerStatus.parse(usual | {"id": each} | it)
         for each, it in enumerate(differences, 1)
     ]
-    return judge(
-        [Row(Address("host", each), statuses[each - 1], each) for each in ids], 90, without, with_risks=with_risks
-    )
+    rows = [Row(Address("host", each), it, each, cause=CAUSES.get(str(it))) for each, it in enumerate(statuses, 1)]
+    return judge(rows, 90, without, with_risks=with_risks)
 
 
 @pytest.mark.parametrize(
     ("third", "why"),
     [
         (DOWN, "server 3 at host:3 doesn't answer: Connection refused"),
-        ("its certificate isn't signed by a trusted authority", "authority. Compare its certificates"),
+        (UNTRUSTED, "authority. Compare its certificates"),
         ({"applied_index": 89}, "server 3 hasn't caught up"),
         ({"may_have_forgotten": True}, "its vote doesn't count"),
         ({"leader": None}, "no leader is known"),
@@ -163,10 +165,10 @@ def test_another_cluster_at_the_address_of_a_member_is_not_judged_instead(
 
     statuses = {1: status(1, [1], 1), 2: status(2, [1, 2], None)}
 
-    def status_of(address: Address, **_options: object) -> ServerStatus | str:
-        return statuses.pop(2, DOWN) if stops and address.port == 2 else statuses[address.port]
+    def row_of(address: Address, **_options: object) -> Row:
+        return Row(address, statuses.pop(2, DOWN) if stops and address.port == 2 else statuses[address.port])
 
-    monkeypatch.setattr(survey, "_status_of", status_of)
+    monkeypatch.setattr(survey, "_row_of", row_of)
     monkeypatch.setattr(Members, "relay", lambda *_: None)
     done = invoke("fs", "--servers", "127.0.0.1:2", "health")
     assert done.returncode == 4, done.stdout
@@ -189,7 +191,7 @@ def test_the_advice_when_nobody_answers_depends_on_who_was_asked(monkeypatch, tm
     for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME", "_QUINTET_DEFAULT_DIR"):
         monkeypatch.setenv(name, str(tmp_path))
     monkeypatch.delenv("SUDO_USER", raising=False)
-    monkeypatch.setattr(survey, "_status_of", lambda *_, **__: DOWN)
+    monkeypatch.setattr(survey, "_row_of", lambda address, **_: Row(address, DOWN))
     assert "log in to one with bin/fs login" in advice()
     assert how_to_reach([Address("host", 8080)]).startswith("start the servers")
     with monkeypatch.context() as container:

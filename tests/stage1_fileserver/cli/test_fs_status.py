@@ -37,11 +37,11 @@ def answering(monkeypatch: pytest.MonkeyPatch, statuses: Mapping[Address, Server
     """Let only these servers answer. Return a list that will contain all servers that are asked."""
     asked = []
 
-    def ask(address: Address, **_options: object) -> ServerStatus | str:
+    def ask(address: Address, **_options: object) -> Row:
         asked.append(address)
-        return statuses.get(address, REFUSED)
+        return Row(address, statuses.get(address, REFUSED))
 
-    monkeypatch.setattr(survey, "_status_of", ask)
+    monkeypatch.setattr(survey, "_row_of", ask)
     monkeypatch.setattr(Members, "relay", lambda *_: None)
     return asked
 

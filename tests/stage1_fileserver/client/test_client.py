@@ -12,6 +12,7 @@ from fileserver.config import Address
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX
 from fileserver.server.alone import serve_alone
 from fileserver.server.frontends.limits import Limits
+from tests.support.protocol.refusals import has_code
 from tests.support.scripted_server import Script, in_thread, scripted
 
 pytestmark = pytest.mark.usefixtures("every_kind")
@@ -103,7 +104,7 @@ async def test_content_over_the_limit(nursery: trio.Nursery) -> None:
 
     def conversation() -> None:
         with Client([Address("127.0.0.1", port)]) as client:
-            with pytest.raises(library.BadRequestError, match="larger"):
+            with pytest.raises(library.BadRequestError, check=has_code("content_too_large")):
                 client.write("big", bytes((64 << 20) + 1))
             assert client.write("small", b"x") == 1
 

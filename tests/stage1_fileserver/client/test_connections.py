@@ -16,6 +16,7 @@ import trio
 from fileserver.client import Client
 from fileserver.client.core import connection
 from fileserver.config import Address
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.scripted_server import HEALTHY, in_thread
 
 pytestmark = pytest.mark.full
@@ -41,7 +42,7 @@ class EchoServer:
                 if number <= self._forgotten:
                     self.lost += 1
                     continue
-                for line in chunk.splitlines():
+                for line in chunk.removeprefix(ASK_FOR_CODES).splitlines():
                     if line == b"status":
                         await stream.send_all(HEALTHY)
                     else:
@@ -130,7 +131,7 @@ def test_a_program_may_have_no_poll(monkeypatch: pytest.MonkeyPatch) -> None:
 
         def serve() -> None:
             with listener.accept()[0] as connection:
-                while request := connection.recv(100):
+                while request := connection.recv(100).removeprefix(ASK_FOR_CODES):
                     connection.sendall(HEALTHY if request == b"status\r\n" else b"STAT 1 0 0\r\n")
 
         thread = threading.Thread(target=serve)
@@ -158,7 +159,7 @@ async def test_a_connection_that_was_closed_while_idle_is_replaced() -> None:
 
     async def serve(stream: trio.SocketStream) -> None:
         async with stream:
-            while await stream.receive_some() == b"status\r\n":
+            while (await stream.receive_some()).removeprefix(ASK_FOR_CODES) == b"status\r\n":
                 await stream.send_all(HEALTHY)
             await stream.send_all(b"OK 8\r\n")
         closed.set()

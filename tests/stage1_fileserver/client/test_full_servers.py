@@ -9,14 +9,17 @@ import trio
 from fileserver.backup.batches import Sender
 from fileserver.client import Client, NotAppliedError
 from fileserver.model.commands import Write
-from fileserver.model.errors import Reason
+from fileserver.model.errors import Busy, NotApplied, Reason
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.backups.progress import Count
+from tests.support.protocol.refusals import coded, has_code
 from tests.support.scripted_server import HEALTHY, Script, in_thread, scripted
 
 MIB = 1 << 20
 SIZE = 128 * MIB
-DISK_FULL = f"ERR_INTERNAL not applied: {Reason.DISK_FULL.value}\r\n".encode()
-MEMORY_FULL = f"ERR_BUSY 0 {Reason.MEMORY_FULL.value}\r\n".encode()
+DISK_FULL = coded(NotApplied(Reason.DISK_FULL))
+MEMORY_FULL = coded(Busy(Reason.MEMORY_FULL, retry_seconds=0))
+is_full = has_code("disk_full", "memory_full")
 
 
 class FullServer(Script):
@@ -30,6 +33,7 @@ class FullServer(Script):
     async def serve(self, stream):
         async with stream:
             with suppress(trio.BrokenResourceError):
+                await stream.receive_some(len(ASK_FOR_CODES))
                 while (request := await stream.receive_some()).startswith((b"status", b"stat ")):
                     await stream.send_all(HEALTHY if request == b"status\r\n" else b"ERR_FILE_NOT_FOUND\r\n")
                 self.attempts += 1
@@ -46,7 +50,7 @@ class FullServer(Script):
 async def test_refused_content_is_neither_finished_nor_sent_again_and_again(make_client, refusal, as_content, name):
     server = FullServer(refusal)
     async with scripted(server, server, server) as addresses:
-        with make_client(addresses, name=name) as client, pytest.raises(NotAppliedError, match=r"room|full"):
+        with make_client(addresses, name=name) as client, pytest.raises(NotAppliedError, check=is_full):
             await in_thread(lambda: client.write("large", as_content(bytes(SIZE))))
     assert server.attempts == 2
     assert server.received_bytes < SIZE / 2
@@ -58,7 +62,7 @@ async def test_another_server_may_have_room():
             async with stream:
                 async for data in stream:
                     if data.endswith(b"\r\n") and not data.startswith(b"once "):
-                        await stream.send_all(HEALTHY if data == b"status\r\n" else b"OK 7\r\n")
+                        await stream.send_all(HEALTHY if data.endswith(b"status\r\n") else b"OK 7\r\n")
 
     async with scripted(FullServer(DISK_FULL), RoomyServer()) as addresses:
         with Client(addresses) as client:
@@ -68,6 +72,7 @@ async def test_another_server_may_have_room():
 async def test_a_restore_stops_sending_refused_content():
     pieces = iter([bytes(MIB)] * (SIZE // MIB))
     async with scripted(FullServer(DISK_FULL)) as addresses:
-        with Client(addresses, timeout_seconds=20) as client, pytest.raises(NotAppliedError, match="no room"):
+        with Client(addresses, timeout_seconds=20) as client, pytest.raises(NotAppliedError) as raised:
             await in_thread(lambda: Sender(client, Count()).send_all([(Write(b"large", b""), SIZE)], lambda: pieces))
+    assert is_full(raised.value.__cause__)
     assert len([*pieces]) > SIZE // MIB / 2

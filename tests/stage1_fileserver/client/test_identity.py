@@ -12,6 +12,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError, OtherClusterError
 from fileserver.client.core.retries import Patience, Retries
 from fileserver.client.session import KnownServers
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.scripted_server import Script, in_thread, scripted
 
 FOUND, SIGNED_IN = b"STAT 3 2 0\r\n", b"OK\r\n"
@@ -166,7 +167,8 @@ class Late(Member):
         self._is_asked, self._may_reply = trio.Event(), trio.Event()
 
     async def serve(self, stream):
-        async for request in stream:
+        async for received in stream:
+            request = received.removeprefix(ASK_FOR_CODES)
             if self.held and self.held in request:
                 self._is_asked.set()
                 await self._may_reply.wait()

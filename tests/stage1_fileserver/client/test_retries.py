@@ -383,8 +383,8 @@ async def test_a_very_long_timeout() -> None:
             assert await in_thread(lambda: client.write("a", b"x")) == 7
 
 
-UPGRADING = b"ERR_CMD_ERR this needs cluster version 2, and the cluster uses 1: try again\r\n"
-NEEDS_UPGRADE = UPGRADING.replace(b"try again", b"start server 3 with release 0.3.0 or later")
+UPGRADING = b"ERR_CMD_ERR:upgrading this needs cluster version 2, and the cluster uses 1: try again\r\n"
+NEEDS_UPGRADE = b"ERR_CMD_ERR:needs_upgrade start server 3 with release 0.3.0 or later\r\n"
 
 
 @pytest.mark.parametrize("refusals", [[UPGRADING], [b"ERR_INTERNAL outcome unknown: no leader\r\n", NEEDS_UPGRADE]])
@@ -394,8 +394,16 @@ async def test_a_server_that_is_behind_the_upgrade_is_asked_again(clock: Clock, 
             assert await in_thread(lambda: client.truncate("a", 0)) == 8
 
 
-async def test_a_lower_limit_does_not_settle_an_attempt_through_another_server(clock: Clock) -> None:
-    replies = b"ERR_INTERNAL outcome unknown: no leader\r\n", b"ERR_CMD_ERR content is larger than 2 bytes\r\n"
+@pytest.mark.parametrize("code", [b"", b":of_a_later_release"])
+async def test_a_refusal_without_a_known_code_does_not_settle_an_earlier_attempt(clock: Clock, code: bytes) -> None:
+    async with scripted(Script(None, *[b"ERR_CMD_ERR%b no\r\n" % code] * 100)) as addresses:
+        with Client(addresses) as client, pytest.raises(library.OutcomeUnknownError):
+            await in_thread(lambda: client.write("a", b"abc"))
+
+
+@pytest.mark.parametrize("code", [b":content_too_large", b""])
+async def test_a_lower_limit_does_not_settle_an_attempt_through_another_server(clock: Clock, code: bytes) -> None:
+    replies = b"ERR_INTERNAL outcome unknown: no leader\r\n", b"ERR_CMD_ERR%b too large\r\n" % code
     async with scripted(Script(*replies, b"OK 8\r\n")) as addresses:
         with Client(addresses) as client:
             assert await in_thread(lambda: client.write("a", b"abc")) == 8

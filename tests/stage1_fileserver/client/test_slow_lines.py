@@ -14,6 +14,7 @@ import pytest
 from fileserver import client as library
 from fileserver.client import Address, Client, File
 from fileserver.client.core import retries, stream
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.scripted_server import HEALTHY
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
@@ -59,7 +60,7 @@ class Server:
 
     def _answer(self, connection: socket.socket) -> None:
         with connection:
-            if not self.is_frozen and connection.recv(100) == b"status\r\n":
+            if not self.is_frozen and connection.recv(100) == ASK_FOR_CODES + b"status\r\n":
                 connection.sendall(self.status)
                 self._serve(connection)
 

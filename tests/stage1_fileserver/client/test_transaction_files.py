@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from fileserver.client import AsyncClient, BadRequestError, Client, LockLostError, VersionError
+from tests.support.protocol.refusals import has_code
 from tests.support.relay import Relay
 from tests.support.without_raft import server_without_raft
 
@@ -91,7 +92,7 @@ def test_a_failed_condition_or_a_changed_file_stores_nothing(client, large):
         commit(lambda changes: changes.check("a", 0))
     with pytest.raises(TypeError, match="'rb'"):
         commit(lambda changes: changes.write("b", StringIO("text")))
-    with pytest.raises(BadRequestError, match="at most"):
+    with pytest.raises(BadRequestError, check=has_code("transaction_too_large")):
         commit(lambda changes: changes.write("endless", SimpleNamespace(read=bytes)))
     with pytest.raises(OSError, match="changed"):
         commit(lambda _: large.write_text("new"))

@@ -18,6 +18,7 @@ from fileserver.client.undo.archive import entries_for
 from fileserver.model.names import name_of
 from tests.support import effort
 from tests.support.programs import invoke
+from tests.support.protocol.refusals import has_code
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -94,7 +95,7 @@ def test_a_complete_undo_names_its_archive_and_deletes_it(server, client, tempor
 def test_an_undo_that_has_changed_nothing_deletes_its_archive(server, client, temporary):
     since = delete_by_mistake(client)
     set_quota(server, 1)
-    with pytest.raises(BadRequestError, match="quota"):
+    with pytest.raises(BadRequestError, check=has_code("over_quota")):
         client.undo("top/", since)
     assert not [*temporary.iterdir()]
 

@@ -8,6 +8,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client, LockHeldError
+from fileserver.model.errors import Reason
 from tests.support.gateway import Web
 from tests.support.programs import invoke
 from tests.support.s3.buckets import s3_client
@@ -50,7 +51,7 @@ def web(server):
 
 
 def refusal(held):
-    return f"{LOCK} is locked by the holder of version {held.version}:"
+    return Reason.IN_USE.text(LOCK, f"the holder of version {held.version}")
 
 
 def test_python_raises_lock_held_error(client, held):

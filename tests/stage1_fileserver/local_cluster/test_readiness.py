@@ -22,7 +22,7 @@ from tests.support.ports import free_cluster
         ({1: {"leader": 1, "term": 2}, 2: {"leader": 1, "term": 2}}, None),
         ({1: {"leader": 1, "term": 2}, 2: {}}, "server 2 doesn't answer"),
         ({1: {"leader": None, "term": 2}, 2: {"leader": 1, "term": 2}}, "server 1 knows no leader"),
-        ({1: {"leader": None, "failure": "no leader is known: it waits"}}, "server 1 knows no leader: it waits"),
+        ({1: {"leader": None, "failure": "wait", "failure_code": "no_leader_awaited"}}, "server 1 can't serve: wait"),
         ({1: {"leader": 1, "term": 2}, 2: {"leader": 2, "term": 3}}, "the servers don't agree on a leader"),
         ({1: {"leader": 1, "term": 2}, 2: {"leader": 1, "term": 3}}, "the servers don't agree on a leader"),
     ],

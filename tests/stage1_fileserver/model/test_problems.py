@@ -56,7 +56,7 @@ CASES = [
     ({"leader": None}, "no_leader", "server 2 can't serve: no leader is known"),
     ({"leader": None, "failure": "no leader is known: why"}, "no_leader", "known: why"),
     ({"leader": None, **versions(4, 4, None)}, "no_leader", "Start the servers that are down"),
-    ({"failure": IMPORTING.message}, "restoring", "repeat it"),
+    ({"failure": IMPORTING.message, "failure_code": "importing"}, "restoring", "repeat it"),
     ({"failure": NotApplied(Reason.CATCHING_UP).message}, "behind", "Wait."),
     ({"failure": "fetching", "content": {"missing_bytes": 1}}, "behind", "it has 1 MiB of content left"),
     ({"disk_wait_seconds": 3.5, "failure": "its disk hangs"}, "disk_hung", "the disk of server 2 hangs"),
@@ -128,7 +128,7 @@ def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], k
     [
         ({}, "Purge kept versions"),
         ({"space": {"locked_rules": 1}}, "--unlock"),
-        ({"failure": IMPORTING.message}, "If the restore stops"),
+        ({"failure": IMPORTING.message, "failure_code": "importing"}, "If the restore stops"),
     ],
 )
 def test_the_advice_on_memory_names_only_what_can_be_done(facts: dict[str, Any], advice: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import shutil
 import socket
 import sqlite3
@@ -15,6 +16,7 @@ from fileserver.cli.fs_commands.files import revert
 from fileserver.client import LockHeldError, OutcomeUnknownError
 from fileserver.client.history import mount_locks
 from fileserver.client.undo import applying
+from fileserver.model.errors import Reason
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.full
@@ -42,7 +44,7 @@ def rows_in(path):
 
 def assert_refused(done, folder):
     assert done.returncode == 3, done.stderr
-    assert f"{folder}db is locked by the mount of ".encode() in done.stderr
+    assert re.search(Reason.IN_USE.text(f"{folder}db", "the mount of .+"), done.stderr.decode())
     assert socket.gethostname()[-40:].encode() in done.stderr
 
 
@@ -128,7 +130,8 @@ def test_a_database_that_is_opened_during_a_revert_stays_whole(a, client, folder
 
     monkeypatch.setattr(applying, "patiently", open_first)
     monkeypatch.setattr(applying, "BATCH_FILES", 3)
-    with closing(sqlite3.connect(a / "db", isolation_level=None)) as late, pytest.raises(error, match="is locked by"):
+    refusal = pytest.raises(error, match="the mount of")
+    with closing(sqlite3.connect(a / "db", isolation_level=None)) as late, refusal:
         client.revert_all(folder, then, exclude="mark")
     assert rows_in(a / "db") == [1, 2]
 

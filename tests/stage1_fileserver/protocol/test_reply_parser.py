@@ -39,7 +39,7 @@ from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.protocol.error_parser import AbortedAt, parse_failure
+from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.replies import (
     QUEUED,
@@ -51,6 +51,7 @@ from fileserver.protocol.replies import (
 )
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 from fileserver.protocol.reply_parser import HIDDEN_TOKEN, End, HelpText, Item, Queued, ReplyParser, Streamed
+from tests.support.protocol.refusals import coded
 from tests.support.protocol.replies import parse
 
 NAMES = st.text("aZ09/%.é日", min_size=1, max_size=8).map(str.encode)
@@ -115,7 +116,7 @@ def split(encoded: bytes | Sequence[bytes], cuts: Iterable[int]) -> list[bytes]:
 
 
 def stream(query: StreamQuery, *parts: answers.Part | errors.Error) -> bytes:
-    return b"".join(piece for pieces in encode_stream(query, iter(parts)) for piece in pieces or ())
+    return b"".join(piece for pieces in encode_stream(query, iter(parts), with_codes=True) for piece in pieces or ())
 
 
 def rows(items: Sequence[Item]) -> list[Any]:
@@ -243,18 +244,27 @@ def test_an_error_ends_a_dump(files: int) -> None:
 
 
 @pytest.mark.parametrize("reason", Reason, ids=lambda reason: reason.name)
-@pytest.mark.parametrize("detail", [12, "servers 2 and 3"])
-def test_every_reason_is_recognised(reason: Reason, detail: int | str) -> None:
-    details = ("something new",) if reason is Reason.OTHER else (detail,) * reason.value.count("{}")
-    sent: list[errors.Error] = [
-        errors.Invalid(reason, details),
-        errors.Denied(reason, details),
-        errors.Busy(reason, details, 5),
-        errors.NotApplied(reason, details, 0.25),
-        errors.OutcomeUnknown(reason, details, 15),
-        errors.NotApplied(reason, details),
+def test_every_reason_is_recognized_by_its_code_alone(reason: Reason) -> None:
+    details = ("any words",) if reason is Reason.OTHER else ()
+    kinds = errors.Invalid, errors.Denied, errors.Busy, errors.NotApplied, errors.OutcomeUnknown
+    sent = [kind(reason, details, text="any words") for kind in kinds]
+    received = parse(map(coded, sent))
+    assert received == sent
+    assert {each.message for each in received} == {"any words"}
+
+
+@pytest.mark.parametrize("code", [b"", b":of_a_later_release"])
+def test_without_a_known_code_only_the_first_words_count(code: bytes) -> None:
+    text = Reason.DISK_FULL.text()
+    heads = b"CMD_ERR%b", b"DENIED%b", b"BUSY%b 5", b"INTERNAL%b not applied:", b"INTERNAL%b outcome unknown:"
+    assert parse(b"ERR_%b %b\r\n" % (head % code, text.encode()) for head in (*heads, b"INTERNAL%b")) == [
+        errors.Invalid(Reason.OTHER, (text,)),
+        errors.Denied(Reason.OTHER, (text,)),
+        errors.Busy(Reason.OTHER, (text,), 5),
+        errors.NotApplied(Reason.OTHER, (text,)),
+        errors.OutcomeUnknown(Reason.OTHER, (text,)),
+        errors.OutcomeUnknown(Reason.OTHER, (text,)),
     ]
-    assert parse(map(encode_error, sent)) == sent
 
 
 @pytest.mark.parametrize("content", [b"", b"two\nlines", b"\n" * 300_000], ids=len)
@@ -284,12 +294,13 @@ def test_errors_without_a_reason() -> None:
         errors.WrongVersion(3),
         errors.TOO_LARGE,
         errors.DENIED,
-        errors.Invalid(Reason.TOO_MANY_FILES, (5000,)),
+        errors.invalid("any words"),
+        errors.Busy(Reason.OVERLOADED, retry_seconds=5),
     ],
 )
 def test_a_refused_transaction_names_a_file(error: errors.Error) -> None:
-    reply = encode_results([Aborted(error, 0)], [Proposal((Delete("é".encode()),), is_transaction=True)])
-    assert parse([reply]) == [AbortedAt(error, "é".encode())]
+    reply = encode_results([Aborted(error, 0)], [Proposal((Delete("é:a".encode()),), is_transaction=True)], True)
+    assert parse([reply]) == [AbortedAt(error, "é:a".encode())]
 
 
 def test_unknown_explanations_are_kept_and_never_promise_too_much() -> None:
@@ -382,10 +393,6 @@ def test_any_bytes_raise_no_other_exception(data: bytes, cuts: Iterable[int]) ->
     with suppress(MalformedReplyError):
         whole = parse([data], is_complete=False)
         assert rows(parse(split(data, cuts), is_complete=False)) == rows(whole)
-
-
-def test_the_failure_in_a_status_has_a_reason() -> None:
-    assert parse_failure(Reason.CATCHING_UP_FOR.text(5)) == errors.NotApplied(Reason.CATCHING_UP_FOR, (5,))
 
 
 def test_rules_can_have_the_largest_settings_of_a_bucket() -> None:

@@ -13,7 +13,6 @@ from fileserver.model.commands import (
     Proposal,
 )
 from fileserver.model.errors import (
-    DENIED,
     OVER_QUOTA,
     OVER_QUOTA_KEPT,
 )
@@ -172,8 +171,6 @@ def test_the_state_hash_follows_the_limits_without_going_through_them_each_time(
     assert lines_with(300) == lines_with(3)
 
 
-def test_the_advice_about_quotas_is_reworded_for_people() -> None:
-    assert DENIED.shown_message == DENIED.message
-    assert OVER_QUOTA.shown_message.startswith(OVER_QUOTA.message)
-    assert all("unfinished S3 uploads count too" in each.shown_message for each in (OVER_QUOTA, OVER_QUOTA_KEPT))
-    assert "purge" not in OVER_QUOTA_KEPT.shown_message
+def test_the_advice_about_quotas_names_uploads_and_nothing_that_protection_forbids() -> None:
+    assert all("unfinished S3 uploads count too" in each.message for each in (OVER_QUOTA, OVER_QUOTA_KEPT))
+    assert "purge" not in OVER_QUOTA_KEPT.message

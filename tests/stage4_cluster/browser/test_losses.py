@@ -50,6 +50,22 @@ def test_a_revert_without_versioning_asks_once(page, client):
     assert client.read("plain/a").text == "old"
 
 
+def test_the_code_of_a_loss_decides_whether_the_command_line_is_advised(page, client):
+    def refuse_changes(route):
+        problem = {"status": 400, "detail": "any words", "code": "undo_needs_copy", "would_lose": ["coded/a"]}
+        if route.request.method == "GET":
+            route.continue_()
+        else:
+            route.fulfill(status=400, content_type="application/problem+json", json=problem)
+
+    client.keep("coded/")
+    for text in ("old", "new"):
+        client.write("coded/a", text)
+    page.route("**/revert/coded*", refuse_changes)
+    revert_to_oldest(page, "coded/a")
+    expect(page.get_by_role("dialog")).to_contain_text("saves a copy first")
+
+
 def test_a_revert_with_versioning_can_be_undone_even_after_an_outage(page, client):
     client.keep("kept/")
     for text in ("old", "new"):

@@ -5,6 +5,7 @@ import socket
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
+from fileserver.protocol.requests import ASK_FOR_CODES
 
 ADDRESS = Address("127.0.0.1", 1)
 CONFIG = ClusterConfig(
@@ -19,7 +20,8 @@ def connecting_to(reply_to, servers, status=b"{}"):
     async def serve(sock):
         reader, writer = await asyncio.open_connection(sock=sock)
         try:
-            async for line in reader:
+            async for received in reader:
+                line = received.removeprefix(ASK_FOR_CODES)
                 reply = b"STATUS %d\r\n%b\r\n" % (len(status), status) if line.startswith(b"status") else reply_to(line)
                 writer.write(reply or b"")
                 if reply is not None and not reply.endswith(b"\n"):

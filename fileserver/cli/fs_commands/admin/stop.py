@@ -15,7 +15,7 @@ from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors, hidden_cluster
 from fileserver.client import Client, ClientError, DeniedError, NotAppliedError, UnreachableError
-from fileserver.client.operating.members import OUT_OF_REACH, Members
+from fileserver.client.operating.members import Members
 from fileserver.client.operating.survey import Row
 from fileserver.client.session import Auth, run
 from fileserver.config import Address
@@ -50,7 +50,7 @@ def stop(cluster: ClusterAccess) -> None:
         _check_operator(cluster, running)
         direct = [row for row in running if not row.via or (row.via == row.address and operator_token_of(row.via))]
         forwarded = [row for row in running if row.via and all(row.server_id != it.server_id for it in direct)]
-        hidden = [row for row in rows if str(row.status).startswith(OUT_OF_REACH)]
+        hidden = [row for row in rows if row.is_out_of_reach]
         outcomes: list[ClientError | None] = [NotAppliedError(f"{it.address} {it.status}") for it in hidden]
         if forwarded:
             outcomes += _stop_forwarded(cluster, forwarded, auth)

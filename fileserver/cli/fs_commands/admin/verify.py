@@ -17,7 +17,7 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import visible
 from fileserver.client import BadRequestError, Client, ClientError
-from fileserver.client.operating.members import Members, why_silent
+from fileserver.client.operating.members import Members, is_linked
 from fileserver.client.operating.verdict import majority_digest
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.admin import Compare
@@ -61,7 +61,7 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
         for server, path in sorted(unreadable.items()):
             click.echo(f"server {server} can't read {visible(path)}, and no other server has sent it", err=True)
         silent = sorted(servers.keys() - digests.keys())
-        hidden = [each for each in silent if each not in unreadable and why_silent(status, each, "")]
+        hidden = [each for each in silent if each not in unreadable and is_linked(status, each)]
         digest = majority_digest(digests, servers.values())
         if digest is None:
             votes = dict.fromkeys(each for server, each in digests.items() if servers[server].voter)

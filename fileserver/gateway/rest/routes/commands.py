@@ -16,7 +16,7 @@ from fileserver.gateway.rest.outcomes import Outcome
 from fileserver.gateway.rest.responses import content_response
 from fileserver.gateway.rest.routes.files import existing_file, look, prepare_deletion
 from fileserver.gateway.upstreams import Upstream
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import Problem, problem_with
 from fileserver.model.answers import Excerpt
 from fileserver.model.commands import Cas, Write
 from fileserver.model.errors import Reason
@@ -41,7 +41,7 @@ async def set_value(request: Request, upstream: Upstream, size_max: int) -> Resp
     if given["val"] and name.endswith(b"/"):
         raise Problem(HTTPStatus.BAD_REQUEST, FOLDER_WITH_CONTENT)
     if len(given["val"]) > size_max:  # The server would close the connection, which other requests share.
-        raise Problem(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE.text(size_max))
+        raise problem_with(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE, size_max)
     seconds = exptime(request, given) or 0
     upstream.author = author(request)
     old, required = await look(request, upstream, name)

@@ -15,7 +15,7 @@ from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import is_conditional_change
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import Problem, problem_with
 from fileserver.model.answers import Excerpt
 from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, Check
 from fileserver.model.content.contents import bytes_of
@@ -75,5 +75,5 @@ async def _number_in(upstream: Upstream, name: Name, version: int) -> int:
     excerpt = await upstream.ask(ReadRange(name, 0, COUNTER_BYTES_MAX, version, with_details=True), Excerpt)
     number = parse_counter(bytes_of(excerpt.content))
     if number is None:
-        raise Problem(HTTPStatus.BAD_REQUEST, Reason.NOT_A_COUNTER.text())
+        raise problem_with(HTTPStatus.BAD_REQUEST, Reason.NOT_A_COUNTER)
     return number

@@ -18,7 +18,7 @@ from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import refuse_conditions
 from fileserver.gateway.upstreams import Upstream
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import Problem, problem_with
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Delete, DeleteAll, RenameAll
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
@@ -53,7 +53,7 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     """Answer ``DELETE /files?prefix=``."""
     given = parameters(request, "prefix")
     if not given.get("prefix"):
-        raise Problem(HTTPStatus.BAD_REQUEST, Reason.EMPTY_PREFIX.text())
+        raise problem_with(HTTPStatus.BAD_REQUEST, Reason.EMPTY_PREFIX)
     name = explicit_prefix(checked_name(given["prefix"]))
     prefix = Prefix.parse({"prefix": path_of(name)})
     refuse_conditions(request.headers)
@@ -74,7 +74,7 @@ async def _delete_listed(request: Request, upstream: Upstream, prefix: Prefix) -
     while True:
         commands = [Delete(name) for name, _ in files_in(await upstream.call(query)) if prefix.selects(name)]
         if len(commands) > TRANSACTION_COMMANDS_MAX:
-            raise Problem(HTTPStatus.BAD_REQUEST, Reason.TOO_MANY_FILES.text(TRANSACTION_COMMANDS_MAX))
+            raise problem_with(HTTPStatus.BAD_REQUEST, Reason.TOO_MANY_FILES, TRANSACTION_COMMANDS_MAX)
         response = _DELETED.response(len(commands))
         announce(upstream, Outcome.fixed(response))
         with suppress(NoSuchFileError):  # Another client has deleted one of them.

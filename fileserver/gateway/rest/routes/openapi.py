@@ -24,6 +24,7 @@ from fileserver.gateway.rest.transaction_steps import STEPS
 from fileserver.gateway.rest.undo_session import FILES_MAX
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX
+from fileserver.model.errors import Reason
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.keeping.kept import FATE_FIELDS
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
@@ -184,6 +185,11 @@ _INVERSES: Final[Json] = {
 }
 _PROBLEM: Final = _object(
     {"title": _TEXT, "status": {"type": "integer", "format": "int32"}, "detail": _TEXT},
+    code={
+        **_TEXT,
+        "description": "why the request was refused, if the status doesn't say; stable, unlike `detail`. "
+        f"Later releases may add to these: {', '.join(reason.code for reason in Reason)}",
+    },
     known_since={**_INSTANT, "description": "with 410 for `at` or `since`: from when on the state is known"},
     paths={**_TEXTS, "description": "with 409 for an undo: the files that are in the way"},
     would_lose={**_TEXTS, "description": "with 400: the files that would be lost; `allow_loss` accepts that"},

@@ -40,7 +40,8 @@ async def rights(_request: Request, upstream: Upstream) -> Response:
     found: Mapping[str, Any] = (await upstream.ask(queries.GetRights(), Status)).values
     levels = found.keys() & {"read", "write", "admin"}  # During an upgrade, the answer may lack "admin".
     paths = {level: [shown_path(each.encode()) for each in found[level]] for level in sorted(levels)}
-    return json_response({**found, **paths}, "no-store")
+    others = {key: each for key, each in found.items() if key != "user"}  # /session has that.
+    return json_response(others | paths, "no-store")
 
 
 async def folder_sizes(request: Request, upstream: Upstream) -> Response:

@@ -18,6 +18,7 @@ from fileserver.gateway.rest.transaction_steps import body_limit, parse_steps
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Proposal
+from fileserver.model.errors import Reason
 from fileserver.model.names import path_of
 
 _COPIES: Final = 3
@@ -53,7 +54,7 @@ async def execute(request: Request, upstream: Upstream, size_max: int) -> Respon
         if isinstance(error, DeniedError) or not error.name:
             raise
         problem = problem_for(error)
-        raise Problem(problem.status, f"{_path_of(error.name)}: {problem.detail}") from None
+        raise Problem(problem.status, f"{_path_of(error.name)}: {problem.detail}", reason=problem.reason) from None
 
 
 def _path_of(name: str) -> str:
@@ -66,7 +67,7 @@ async def _receive(request: Request, bytes_max: int) -> bytearray:
     def check(size_bytes: int) -> None:
         if size_bytes > bytes_max:
             why = f"a transaction's JSON is limited to {bytes_max} bytes; PUT large files first, and rename them in it"
-            raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
+            raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why, reason=Reason.TRANSACTION_TOO_LARGE)
 
     async def arriving() -> AsyncIterator[bytes]:
         while piece := await request.receive():

@@ -22,7 +22,7 @@ from fileserver.gateway.rest.arguments import own_host, parameters
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.upstreams import Upstream
-from fileserver.host.http.errors import Problem
+from fileserver.host.http.errors import Problem, problem_with
 from fileserver.model.access.users import ANYONE, LEVELS, Permission
 from fileserver.model.commands import RevokeSecrets
 from fileserver.model.errors import Reason
@@ -133,11 +133,11 @@ async def _set_permissions(
         except BadRequestError as error:
             if error.reason is Reason.NO_ADMIN and plan.adds_first_user:
                 why = 'the first user has to be an admin of all files, other than anyone: send {"admin": [""]}'
-                raise Problem(HTTPStatus.CONFLICT, why) from None
+                raise Problem(HTTPStatus.CONFLICT, why, reason=error.reason) from None
             if error.reason not in (Reason.USER_EXISTS, Reason.NO_USER):
                 raise
             if must_exist is not None:
-                raise Problem(HTTPStatus.PRECONDITION_FAILED, error.reason.text()) from None
+                raise problem_with(HTTPStatus.PRECONDITION_FAILED, error.reason) from None
             exists = error.reason is Reason.USER_EXISTS
         else:
             return plan

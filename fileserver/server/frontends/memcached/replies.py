@@ -44,7 +44,7 @@ def encode_error(error: Error) -> bytes:
     """Return the reply for an error that the command has no reply of its own for."""
     match error:
         case errors.Invalid() | errors.Denied():
-            text = _DENIALS.get(error.reason) or error.shown_message
+            text = _DENIALS.get(error.reason) or error.message
             return _KNOWN_TO_CLIENTS.get(error.reason) or client_error(text)
         case errors.Busy():
             text = f"BUSY {error.retry_seconds} {error.message}"

@@ -436,6 +436,7 @@ class Reader:
                 "write": [each.decode(errors="replace") for each in rights.write],
                 "admin": [each.decode(errors="replace") for each in rights.admin],
                 "anyone_reads": [each.decode(errors="replace") for each in open_to_all],
+                "user": name.decode(errors="replace"),
                 "is_admin": rights.has_all,
                 "is_signed_out": bool(users) and not name,
                 "needs_key": user is not None and not user.key and not rights.cover(user.permissions),

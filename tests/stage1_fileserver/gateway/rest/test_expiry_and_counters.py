@@ -120,7 +120,7 @@ def test_a_rejected_increment_changes_nothing(web: Web, path: str, headers: dict
         etag = web("PUT", path, content).etag
         answer = web("POST", f"{path}?incr=1", **headers)
         assert answer.status == 400
-        assert "64-bit" in answer.json["detail"]
+        assert answer.json["code"] in ("not_a_counter", "counter_overflow")
         assert web("GET", path).etag == etag
     web("PUT", path, b"0")
     for amount in ("x", "1.5", str(2**63), "1&append"):

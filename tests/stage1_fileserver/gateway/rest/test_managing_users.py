@@ -224,24 +224,24 @@ def test_other_sites_and_stored_pages_are_refused(site, headers):
         ("PUT /users/writer", b" " * 70_000, {}, 413, "limited"),
         ("PUT /users/writer?admin=", b'{"read": []}', {}, 400, "admin"),
         ("PUT /users/writer", b'{"read": []}', {"If_Match": '"1"'}, 400, "ETag"),
-        ("PUT /users/writer", b'{"read": []}', {"If_None_Match": "*"}, 412, "is a user"),
-        ("PUT /users/missing", b'{"read": []}', {"If_Match": "*"}, 412, "no user"),
+        ("PUT /users/writer", b'{"read": []}', {"If_None_Match": "*"}, 412, "user_exists"),
+        ("PUT /users/missing", b'{"read": []}', {"If_Match": "*"}, 412, "no_user"),
         ("PUT /users/writer", b'{"read": []}', {"Idempotency_Key": "1"}, 400, "Idempotency-Key"),
         ("PUT /users/writer", b'{"read": []}', {"Expires_In": "60"}, 400, "Expires-In"),
         ("PUT /users/writer/key", b'{"read": []}', {}, 405, "POST"),
-        ("PUT /users/operator", b'{"read": []}', {}, 400, "reserved"),
+        ("PUT /users/operator", b'{"read": []}', {}, 400, "bad_user"),
         ("PUT /users/a%08b", b'{"read": []}', {}, 400, "printable"),
         ("PUT /users/%FF", b'{"read": []}', {}, 400, "UTF-8"),
         ("POST /users/writer/token", None, {"Idempotency_Key": "1"}, 400, "Idempotency-Key"),
         ("POST /users/writer/token?keep_old=60", None, {}, 400, "keep_old"),
         ("POST /users/writer/key", b'{"key": "chosen"}', {}, 400, "no content"),
         ("POST /users/writer/keys", None, {}, 404, "nothing at"),
-        ("POST /users/missing/key", None, {}, 404, "no user"),
-        ("POST /users/missing/token", None, {}, 404, "no user"),
-        ("POST /users/missing/revoke", None, {}, 404, "no user"),
+        ("POST /users/missing/key", None, {}, 404, "no_user"),
+        ("POST /users/missing/token", None, {}, 404, "no_user"),
+        ("POST /users/missing/revoke", None, {}, 404, "no_user"),
         ("POST /users/*/revoke", None, {}, 400, "one user"),
         ("POST /users//revoke", None, {}, 400, "one user"),
-        ("DELETE /users/missing", None, {}, 404, "no user"),
+        ("DELETE /users/missing", None, {}, 404, "no_user"),
         ("DELETE /users/%2A", None, {}, 400, "one user"),
         ("DELETE /users/", None, {}, 400, "one user"),
         ("DELETE /users%2Fwriter", None, {}, 404, "nothing at"),
@@ -254,7 +254,7 @@ def test_a_slip_changes_nothing(site, line, body, headers, status, named):
     before = site.users()
     answer = site.ask("root", *line.split(), body, **headers)
     assert answer.status == status
-    assert named in answer.json["detail"]
+    assert named == answer.json.get("code") or named in answer.json["detail"]
     assert site.users() == before
 
 

@@ -114,7 +114,7 @@ def test_deleting_by_a_prefix_that_ends_like_an_escape(web: Web, prefix: str, re
 def test_too_many_files_are_not_deleted_in_part(web: Web) -> None:
     web.write(*(f"limit/1%x{number}" for number in range(TRANSACTION_COMMANDS_MAX + 1)))
     refused = web("DELETE", "/files?prefix=limit/1%25*")
-    assert (refused.status, "longer prefixes" in refused.json["detail"]) == (400, True)
+    assert (refused.status, refused.json["code"]) == (400, "too_many_files")
     assert web("DELETE", "/files?prefix=limit/").headers["file-count"] == str(TRANSACTION_COMMANDS_MAX + 1)
 
 

@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import pytest
 
 from fileserver.model.errors import Reason
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.gateway import Web, web_next_to
 from tests.support.scripted_server import HEALTHY
 
@@ -33,7 +34,7 @@ def scripted(
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             self.request.settimeout(20)
-            greeting = self.request.recv(1000)
+            greeting = self.request.recv(1000).removeprefix(ASK_FOR_CODES)
             assert greeting.startswith((b"act-as ", b"continue-as "))
             self.request.sendall(b"OK\r\n")
             if first is not None and greeting.startswith(b"act-as "):
@@ -84,8 +85,8 @@ def ignore(connection: socket.socket) -> None:
         (b"ERR_INTERNAL not applied: no leader", 503, "1", "not applied: no leader"),
         (b"ERR_INTERNAL outcome unknown: no reply", 504, None, "outcome unknown: no reply"),
         (b"ERR_CMD_ERR strange", 400, None, "strange"),
-        (b"ERR_CMD_ERR the file would become larger than the limit", 413, None, "larger"),
-        (b"ERR_CMD_ERR the file would become larger than the limit x", 413, None, "larger"),
+        (b"ERR_CMD_ERR:too_large the file would become larger than the limit", 413, None, "larger"),
+        (b"ERR_CMD_ERR:too_large:x any larger words", 413, None, "larger"),
         (b"ERR_VERSION 5", 412, None, "version 5"),
         (b"OK five", 504, None, "outcome unknown: unexpected line in a reply: 'OK five'"),
         (b"STAT 1 1 0", 504, None, "outcome unknown: expected int as the reply, got Metadata"),
@@ -317,7 +318,7 @@ def test_damaged_content_does_not_fail_the_requests_that_share_its_connection() 
         with connection.makefile("rb") as lines:
             for line in lines:
                 if b" damaged " in line:
-                    connection.sendall(b"ERR_INTERNAL not applied: %b\r\n" % Reason.CONTENT_DAMAGED.text().encode())
+                    connection.sendall(b"ERR_INTERNAL:content_damaged not applied: damaged\r\n")
                     break
                 connection.sendall(b"CONTENTS 1 1 0 1 @0 {}\r\nx\r\n")
         replying()(connection)
@@ -334,10 +335,10 @@ def test_a_value_over_the_limit_does_not_reach_the_server() -> None:
     """The server would close a connection that the changes of other clients share."""
     with scripted(replying(), max_file_bytes=10) as web:
         answer = web("GET", "/set?key=a&val=01234567890")
-    assert (answer.status, answer.json["detail"]) == (400, "content is larger than 10 bytes")
+    assert (answer.status, answer.json["code"], " 10" in answer.json["detail"]) == (400, "content_too_large", True)
 
 
 def test_a_key_can_be_sent_again_while_the_cluster_version_is_being_raised() -> None:
-    refusal = f"ERR_CMD_ERR {Reason.UPGRADING.text(9, 8)}\r\n".encode()
+    refusal = f"ERR_CMD_ERR:upgrading {Reason.UPGRADING.text(9, 8)}\r\n".encode()
     with scripted(replying(refusal)) as web:
         assert web("DELETE", "/files/a", Idempotency_Key="k").status == 503

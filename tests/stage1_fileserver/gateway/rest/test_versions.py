@@ -12,6 +12,7 @@ from fileserver.client import Client
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
 from fileserver.model.commands import Proposal, SetLease, SetLocks
+from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from tests.support.gateway import Web
 
@@ -301,4 +302,4 @@ def test_a_folder_is_not_reverted_under_the_lock_of_a_mount(web: Web, folder: st
             run(client.session.call(Proposal((command,))))
     answer = web("POST", f"/revert?prefix={folder}&at={version}{exclude}")
     assert (answer.status, web("GET", f"/files/{folder}db-wal").status) == (409, 200)
-    assert f"{folder}db is locked by the mount of anna@laptop" in answer.json["detail"]
+    assert Reason.IN_USE.text(f"{folder}db", "the mount of anna@laptop") in answer.json["detail"]

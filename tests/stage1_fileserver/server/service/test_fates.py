@@ -10,6 +10,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import NO_FATE
 from fileserver.protocol.details import encode_whole_fate, fate_as_json, parse_entries, parse_entry
 from fileserver.protocol.error_parser import parse_error
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.protocol.replies import content_of
 from tests.support.protocol.sessions import FUTURE_US, OK, ask
 from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
@@ -79,7 +80,7 @@ def test_a_refusal_names_the_date_and_keeps_its_reason(root, name):
     version = retain(root, name)
     ask(root, b"delete " + name)
     for request in (b"purge * 1 conf/", b"purge %d 0 %b" % (version, name), b"delete-version %b %d" % (name, version)):
-        error = parse_error(ask(root, request).rstrip())
+        error = parse_error(ask(root, ASK_FOR_CODES + request).rstrip())
         assert error.reason is Reason.PROTECTED
         assert f", which must stay until {FUTURE}, is protected by" in error.message
     ask(root, b"legal-hold %b %d 1" % (name, version))
@@ -95,7 +96,7 @@ def test_a_refusal_advises_the_narrowest_remedy_first_and_names_the_cost_of_unlo
     version = retain(root, b"conf/a")
     ask(root, b"legal-hold conf/a %d %d" % (version, is_held))
     ask(root, b"delete conf/a")
-    shown = parse_error(ask(root, b"purge %d 0 conf/a" % version).rstrip()).shown_message
+    shown = parse_error(ask(root, ASK_FOR_CODES + b"purge %d 0 conf/a" % version).rstrip()).message
     first, _, cost = shown.partition("--unlock")
     assert first.startswith(f"version {version} of conf/a, which must stay until {FUTURE}")
     assert remedy in first

@@ -11,7 +11,7 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.locks.file_locks import Claim, parse_spans
 from fileserver.model.queries import FindFile, Info, ListFiles, ListLocks, ReadRange
 from fileserver.protocol.encoder import encode_request
-from fileserver.protocol.requests import Request
+from fileserver.protocol.requests import ASK_FOR_CODES, Request
 from tests.support.fake_backend import Client
 from tests.support.protocol.replies import parse
 from tests.support.protocol.sessions import signed_in, user
@@ -24,7 +24,7 @@ SET_MODE = Proposal((SetAttributes(b"d/a", (("mode", "0600"),)),))
 
 
 def replies(client: Client, request: Request) -> list:
-    return parse([client.asks(b"".join(encode_request(request)))])
+    return parse([client.asks(ASK_FOR_CODES + b"".join(encode_request(request)))])
 
 
 def reply(client: Client, request: Request):

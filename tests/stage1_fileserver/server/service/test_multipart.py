@@ -10,6 +10,7 @@ from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.queries import ListParts, ListUploads
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.reply_parser import Item, ReplyParser
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.fake_backend import Client
 from tests.support.protocol.requests import attributes
 
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.covered
 
 def answer(client: Client, query: ListParts | ListUploads) -> Item | None:
     parser = ReplyParser()
-    parser.feed(client.asks(b"".join(encode_request(query))))
+    parser.feed(client.asks(ASK_FOR_CODES + b"".join(encode_request(query))))
     return parser.next_item()
 
 

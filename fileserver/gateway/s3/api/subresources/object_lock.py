@@ -152,7 +152,7 @@ async def put_retention(call: S3Call) -> Response:
 def _retention_locked(version: Version) -> S3Error:
     retention = protection_formats.describe_protection(version.protection._replace(is_held=False))
     return S3Error(
-        "AccessDenied", f"The request is refused, because {Reason.RETENTION_LOCKED.value}. {retention}".strip()
+        "AccessDenied", f"The request is refused, because {Reason.RETENTION_LOCKED.text()}. {retention}".strip()
     )
 
 

@@ -13,6 +13,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import BadRequestError, Client
+from fileserver.model.errors import Reason
 from tests.support.forms import CONTENT_TYPE, form_body
 from tests.support.s3.buckets import error_of
 from tests.support.s3.buckets import s3_client as default_s3_client
@@ -426,7 +427,7 @@ def test_a_refused_deletion_says_how_the_protection_ends(bucket, protection, adv
 def test_a_bypass_under_a_locked_rule_is_not_advised_again(bucket, files):
     files.keep(f"{bucket.name}/", days=1, lock=True)
     version = bucket.put_object(Key="k", **GOVERNANCE)["VersionId"]
-    with pytest.raises(ClientError, match="locked rule"):
+    with pytest.raises(ClientError, match=Reason.PROTECTED.text(".+", ".+")):
         bucket.destroy(version, **BYPASS)
 
 

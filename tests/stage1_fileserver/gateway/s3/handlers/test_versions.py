@@ -9,6 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from fileserver.model.errors import Reason
 from tests.support.s3.buckets import error_of, s3_client
 from tests.support.s3.raw_requests import raw
 from tests.support.s3.versioning import BUCKETS, MISSING_ID, Versioned, entries_of, wait_until
@@ -306,7 +307,7 @@ def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(server, pl
     result = plain.delete_objects(Delete={"Objects": [{"Key": "missing"}, {"Key": "there"}]})
     assert [(each["Key"], each["DeleteMarker"]) for each in result["Deleted"]] == [("there", True)]
     assert [(each["Key"], each["Code"]) for each in result["Errors"]] == [("missing", "QuotaExceeded")]
-    assert "raise the quota, or remove versions that aren't protected" in result["Errors"][0]["Message"]
+    assert Reason.OVER_QUOTA_KEPT.text() in result["Errors"][0]["Message"]
 
 
 @pytest.mark.full
