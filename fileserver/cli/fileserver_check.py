@@ -129,6 +129,6 @@ def _describe_loss(directory: Path, contents: DirectoryContents) -> None:
         print(f"  {loss.damage}\n  {data_loss.what_is_lost(loss)}")
     print(f"  What is left: {contents}")
     if contents.has_peers:
-        print(f"  Just start it. {data_loss.advice_with_peers(directory)}")
+        advise(f"  Just start it. {data_loss.advice_with_peers(directory)}")
     else:
-        print(f"  {data_loss.advice_without_peers(directory)}")
+        advise(f"  {data_loss.advice_without_peers(directory)}")

@@ -33,6 +33,7 @@ from fileserver.client.session import run
 from fileserver.client.streaming.local_file import FileWriter
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
+from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
@@ -105,7 +106,7 @@ class FileClient(ProgramGroup):
             hint = HINTS.get((*group, error.command_name))
             if hint is None:
                 raise
-            raise click.UsageError(f"{error.message} {hint}", error.ctx) from None
+            raise click.UsageError(f"{error.message} {advice_as_typed(hint)}", error.ctx) from None
 
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click.

@@ -16,6 +16,7 @@ from fileserver.config.addresses import DEFAULT_PORT
 from fileserver.host.logs.line_writer import LineWriter
 from fileserver.host.ports.perimeter import OPEN_VARIABLE
 from fileserver.host.process import shutdown
+from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare, prepare_resizing
 from fileserver.local_cluster.supervisor import supervise
 
@@ -65,7 +66,9 @@ def main(nodes: int | None, directory: Path, port: int | None, host: str | None,
             shutdown.handled_signals(status=0) as stopped,
             LineWriter(sys.stdout.fileno(), errors="surrogateescape") as output,  # A path may contain any bytes.
         ):
-            status = trio.run(supervise, config, directory, output.write, stopped, wanted)
+            status = trio.run(
+                supervise, config, directory, lambda line: output.write(advice_as_typed(line)), stopped, wanted
+            )
     except (Unusable, ConfigError) as error:
         fail(str(error))
     sys.exit(status)

@@ -86,8 +86,8 @@ class Client:
         """Connections are made when they are needed.
 
         Args:
-            servers: the client addresses. Without them, ``QUINTET_SERVERS`` has them, and the variables of ``bin/fs``
-                stand in for a missing ``name``, ``tls`` and ``auth``.
+            servers: the client addresses. Without them, ``QUINTET_SERVERS`` has them, and the variables of
+                ``quintet-fs`` stand in for a missing ``name``, ``tls`` and ``auth``.
             timeout_seconds: how long to try before a request fails.
             name: says in the history who has made a change: up to 64 bytes, without white space.
             tls: a :class:`TlsFiles` or :class:`ssl.SSLContext`, if the servers use TLS.
@@ -583,7 +583,7 @@ class Client:
         return run(self._core.status())
 
     def change_members(self, members_index: int, document: str) -> None:
-        """Begin to change the servers of the cluster; `bin/fs members` does this.
+        """Begin to change the servers of the cluster; `quintet-fs members` does this.
 
         Args:
             members_index: the value of the present members in the status.
@@ -595,11 +595,11 @@ class Client:
         run(self._core.change_members(members_index, document))
 
     def move_leader(self, server_id: int) -> None:
-        """Begin to let this server lead; `bin/fs leader --to` does this. The status tells when it does."""
+        """Begin to let this server lead; `quintet-fs leader --to` does this. The status tells when it does."""
         run(self._core.move_leader(server_id))
 
     def checkpoint(self, name: str) -> None:
-        """Let all servers hash what they have now; `bin/fs verify` does this. Their status has the digests."""
+        """Let all servers hash what they have now; `quintet-fs verify` does this. Their status has the digests."""
         run(self._core.checkpoint(name))
 
     def compare(self, checkpoint: str, digest: str) -> None:
@@ -630,7 +630,7 @@ class Client:
         force: bool = False,
         allow_loss: bool = False,
     ) -> Summary:
-        """Upload a local file, or a directory's contents into a folder, as ``bin/fs put`` does.
+        """Upload a local file, or a directory's contents into a folder, as ``quintet-fs put`` does.
 
         Args:
             local: the source.
@@ -666,7 +666,7 @@ class Client:
         skip_unknown: bool = False,
         allow_loss: bool = False,
     ) -> Summary:
-        """Download a file, or a folder's contents into a directory, as ``bin/fs get`` does. See `put`.
+        """Download a file, or a folder's contents into a directory, as ``quintet-fs get`` does. See `put`.
 
         ``all_links`` allows symbolic links that point outside of the directory. Raises NoSuchFileError if there are no
         such files.

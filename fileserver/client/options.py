@@ -1,4 +1,4 @@
-"""How a client reaches its cluster: from its arguments, or from the environment variables that ``bin/fs`` reads too."""
+"""How a client reaches its cluster: from its arguments, or from the environment variables of ``quintet-fs``."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class ClientOptions(NamedTuple):
 
 
 def variable_for(option: str) -> str:
-    """Return the name of the environment variable for an option of ``bin/fs``, such as ``token-file``."""
+    """Return the name of the environment variable for an option of ``quintet-fs``, such as ``token-file``."""
     return f"QUINTET_{option.upper().replace('-', '_')}"
 
 

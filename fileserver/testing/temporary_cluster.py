@@ -234,7 +234,7 @@ def _prepare(directory: Path, config: ClusterConfig) -> ClusterConfig:
 def _environment(directory: Path) -> dict[str, str]:
     return {
         **os.environ,
-        "XDG_STATE_HOME": str(directory),  # Otherwise bin/fs would take this cluster for the user's own.
+        "XDG_STATE_HOME": str(directory),  # Otherwise quintet-fs would take this cluster for the user's own.
         # The servers import the same code as this process, however that has found it, and none from the current folder.
         "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
         "PYTHONSAFEPATH": "1",

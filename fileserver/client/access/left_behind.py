@@ -1,4 +1,4 @@
-"""The settings that a folder leaves behind or gains when it moves, for ``bin/fs mv``, ``rename_all`` and HTTP.
+"""The settings that a folder leaves behind or gains when it moves, for ``quintet-fs mv``, ``rename_all`` and HTTP.
 
 A setting is left behind if it applies to some of the folder's names, and no equal one applies to their new names. So it
 can belong to the folder, to a prefix within it, or to a prefix around it. What a move adds is what the move back would

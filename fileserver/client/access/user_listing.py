@@ -1,4 +1,4 @@
-"""The users as ``bin/fs users --json`` and ``GET /users`` describe them."""
+"""The users as ``quintet-fs users --json`` and ``GET /users`` describe them."""
 
 from __future__ import annotations
 

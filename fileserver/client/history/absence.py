@@ -21,7 +21,7 @@ class Absence(NamedTuple):
 
     cause: str
     advice: str = ""
-    """The command of ``bin/fs`` to try next."""
+    """The command of ``quintet-fs`` to try next."""
 
     def __str__(self) -> str:
         return f"{self.cause}; {self.advice}" if self.advice else self.cause

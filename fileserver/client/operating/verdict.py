@@ -21,7 +21,7 @@ _ALWAYS_RISKS = frozenset({"standby_behind", "gateway_down"})
 
 @attrs.frozen
 class Verdict:
-    """The answer of ``bin/fs health``."""
+    """The answer of ``quintet-fs health``."""
 
     obstacles: Sequence[str]
     """Why the answer is no; empty if it is yes."""

@@ -1,4 +1,4 @@
-"""Copies trees of files between a local directory and a folder of the cluster, for the clients and ``bin/fs``.
+"""Copies trees of files between a local directory and a folder of the cluster, for the clients and ``quintet-fs``.
 
 Start with `put` or `get`. Each lists both sides (`local`, `remote`) of a `transfer` by the rules of `selection`, skips
 what is the same (`comparison`), and copies the rest in `parallel`. `get` makes all local changes through `target`,

@@ -30,4 +30,5 @@ def test_a_guess_fails_and_names_the_right_command(fs, guess, meant):
 
 def test_each_hint_replaces_the_similar_spellings(fs):
     for words, hint in HINTS.items():
-        assert fs(*words).stderr.decode().endswith(f"No such command '{words[-1]}'. {hint}\n")
+        typed = hint.replace("quintet-", "bin/")
+        assert fs(*words).stderr.decode().endswith(f"No such command '{words[-1]}'. {typed}\n")
