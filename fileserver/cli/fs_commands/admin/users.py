@@ -426,7 +426,9 @@ def _remove(client: Client, name: str, *, if_exists: bool) -> bool:
     try:
         client.users.remove(name)
     except BadRequestError as error:
-        if if_exists and error.reason is Reason.NO_USER:
+        # The list also works between installing this release and restarting the server, when errors have no codes.
+        is_permitted = not isinstance(error, DeniedError)
+        if if_exists and is_permitted and name not in {user.name for user in client.users.list()}:
             return False
         raise
     return True
