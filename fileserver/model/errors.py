@@ -16,8 +16,8 @@ from fileserver.model.values import value
 _UPLOADS_COUNT: Final = "unfinished S3 uploads count too, so first abort any that were abandoned"
 _PROTECTED: Final = "version {} of {} is protected by a locked rule, a retention or a legal hold"
 _UNLOCK: Final = (
-    "As a last resort, the operator can run bin/fs keep PREFIX --unlock, which lifts all protection under the prefix, "
-    "so that versions past a rule's limit are removed for good"
+    "As a last resort, the operator can run quintet-fs keep PREFIX --unlock, which lifts all protection under the "
+    "prefix, so that versions past a rule's limit are removed for good"
 )
 PROTECTED_BY_HOLD: Final = (
     f"{_PROTECTED}: an admin of the bucket can release that hold through S3, as with "
@@ -79,8 +79,8 @@ class Reason(Enum):
     TOO_MANY_RULES = "a cluster can have {} rules of this kind: use shorter prefixes, which cover more files"
     SETTINGS_FULL = "the {} take so much space that only an admin of all files can set more: remove some"
     BAD_LIFECYCLE = "these aren't valid lifecycle rules, or the prefix isn't that of a bucket"
-    BAD_DOMAIN = "this isn't a valid domain: set it with bin/fs domain"
-    TOO_MANY_DOMAINS = "the limit of {} public names is reached: remove one with bin/fs domain NAME --off"
+    BAD_DOMAIN = "this isn't a valid domain: set it with quintet-fs domain"
+    TOO_MANY_DOMAINS = "the limit of {} public names is reached: remove one with quintet-fs domain NAME --off"
     BAD_BUCKET_SETTINGS = "these aren't valid settings, or they are too large, or the prefix isn't that of their bucket"
     TOO_MANY_BUCKET_SETTINGS = "the settings of all buckets can have {} bytes together: remove those of unused buckets"
     BAD_TAGS = "tags must be UTF-8, and can have {} bytes together with the file's other attributes"
@@ -94,7 +94,7 @@ class Reason(Enum):
     TOO_MANY_LOCKS = "this user or the cluster has too many leases or locks: release some"
     BAD_VERSION = "this isn't a kept version as a backup has it"
     IS_CURRENT = "this is the current version, which can't be purged: replace or delete the file first"
-    TOO_MANY_CHANGED = "more than {} files have changed since then: revert in parts, as bin/fs revert -r does"
+    TOO_MANY_CHANGED = "more than {} files have changed since then: revert in parts, as quintet-fs revert -r does"
     SKIPPED_VERSION = (
         "there never was a version {}, since a restore skipped it; write a date with dashes, or @ before a Unix time"
     )
@@ -113,16 +113,16 @@ class Reason(Enum):
     # Locked retention
     PROTECTED = f"{_PROTECTED}: wait until that ends. {_UNLOCK}"
     BAD_STANDBY = "the address, the id, the prefix or the progress of this standby is invalid"
-    TOO_MANY_STANDBYS = "the limit of {} standbys is reached: retire unused ones with bin/fs members remove"
+    TOO_MANY_STANDBYS = "the limit of {} standbys is reached: retire unused ones with quintet-fs members remove"
     BAD_WEBHOOK = "the key, the prefix or the position of this webhook is invalid"
-    TOO_MANY_WEBHOOKS = "the limit of {} webhooks is reached: remove unused ones with bin/fs notify --off"
+    TOO_MANY_WEBHOOKS = "the limit of {} webhooks is reached: remove unused ones with quintet-fs notify --off"
     TOO_MANY_COPIES = (
         "too many different prefixes have been copied to this cluster: copy a folder that contains several of them, "
         "or delete the files of one that is no longer needed"
     )
     RULE_LOCKED = (
         "the rule for {} is locked, so it can only be lengthened, and no rule within it can keep less: "
-        "the operator can lift that with bin/fs keep --unlock"
+        "the operator can lift that with quintet-fs keep --unlock"
     )
     LOCK_NEEDS_RULE = (
         "Object Lock and locked rules need every version to be kept, "
@@ -133,13 +133,13 @@ class Reason(Enum):
     NO_OBJECT_LOCK = "the file's bucket doesn't have Object Lock: enable that first"
     BAD_RETENTION = "a retention needs both a mode and a period, and a default can last up to 100 years"
     NOTHING_TO_PROTECT = "protect needs a transaction that also writes the file, which can't be a lock"
-    OPERATOR_ONLY = "only the operator can lift protection: run bin/fs --user operator on a server's machine"
+    OPERATOR_ONLY = "only the operator can lift protection: run quintet-fs --user operator on a server's machine"
     BACKUP_TOO_OLD = "this program's backups would lack some of the cluster's data: use release {} or later"
 
     # A link can't be made
     LINK_EXPIRY = "a link lasts from 1 second to 7 days, which is the limit of S3's signatures"
     BAD_ENDPOINT = "the endpoint must be a URL without a path, such as https://s3.example.com"
-    NO_KEY = "{} has no key for S3, with which links are signed: an admin can make one with bin/fs users key {}"
+    NO_KEY = "{} has no key for S3, with which links are signed: an admin can make one with quintet-fs users key {}"
     LINK_NEEDS_CERTIFICATE = (
         "the S3 port requires client certificates, so a link wouldn't work without one: "
         'set "client_cert" to "optional" for that port, or name the endpoint of a proxy'
@@ -149,11 +149,13 @@ class Reason(Enum):
     # Permissions
     NO_PERMISSION = "this needs a permission: sign in, or ask an admin for it"
     WRONG_TOKEN = "there is no such user, or the token is wrong"
-    MEMBERS_RESTRICTED = "the members are restricted to the operator: run bin/fs members on a server's machine, as root"
+    MEMBERS_RESTRICTED = (
+        "the members are restricted to the operator: run quintet-fs members on a server's machine, as root"
+    )
     SIGN_IN_FIRST = "sign in first: auth <user> <token>"
     NO_USERS = (
         "this cluster has no users, so it serves only its own machines, and no proxy: "
-        "add users there with bin/fs users add, or start the server with --open"
+        "add users there with quintet-fs users add, or start the server with --open"
     )
 
     # Limits
@@ -164,13 +166,13 @@ class Reason(Enum):
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
     KEPT_MEMORY_FULL = (
         "too little memory to keep more deleted files under their retention rule: undo the deletes so far, or remove "
-        "their versions for good with bin/fs purge, or give the servers more memory"
+        "their versions for good with quintet-fs purge, or give the servers more memory"
     )
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
     ALLOWANCE_USED_UP = (
         "too little disk space for the kept versions or idempotency keys of this change: free disk space, or else "
-        "delete fewer files under a retention rule at once, and remove their versions for good with bin/fs purge"
+        "delete fewer files under a retention rule at once, and remove their versions for good with quintet-fs purge"
     )
     STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     LISTING_MEMORY_FULL = "this server has too little memory for so long a listing now: get it in pages, or try later"
@@ -220,8 +222,8 @@ class Reason(Enum):
     ALONE_NO_COMPARISON = "this server runs with --alone: there is no other to compare it with"
     NO_AUTHORITY = "only clusters that were made by init have join tokens; add servers to this one with members add"
     BAD_MEMBERS = "the members can't be read: {}"
-    NO_CHECKPOINT = "this server has no digest of that checkpoint: run bin/fs verify again"
-    DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run bin/fs verify again"
+    NO_CHECKPOINT = "this server has no digest of that checkpoint: run quintet-fs verify again"
+    DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run quintet-fs verify again"
 
     @property
     def code(self) -> str:

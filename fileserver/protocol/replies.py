@@ -68,6 +68,7 @@ _WORDS: Final[dict[type, bytes]] = {
     queries.ListSecrets: b"STATUS",
 }
 RELEASED_SENTENCES: Final = {
+    **{each: each.value.replace("quintet-fs", "bin/fs") for each in Reason if "quintet-fs" in each.value},
     Reason.OVER_QUOTA: "the quota for such files is used up; delete some, or ask an admin for more",
     Reason.OVER_QUOTA_KEPT: "the quota for such files is used up, and their kept versions count towards it: "
     "an admin can remove some with bin/fs purge, shorten the rule with bin/fs keep, or raise the quota",

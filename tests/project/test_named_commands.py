@@ -87,6 +87,12 @@ def test_the_named_commands_exist(pattern: str) -> None:
     assert not found, "\n".join(["correct these, or add an ordinary word to PROSE:", *found])
 
 
+def test_messages_name_the_installed_programs() -> None:
+    modules = ROOT.glob("fileserver/**/*.py")
+    found = {path.name for path in modules if re.search(r"bin/(fs|fileserver|start_cluster) [-a-z]", text_of(path))}
+    assert found == {"replies.py"}, "only the sentences for clients of 0.13.0 may keep the checkout's names"
+
+
 def test_the_help_names_only_commands_and_bounds_that_exist(tmp_path: Path) -> None:
     # In this process, other tests may have adapted the help to the names of installed programs.
     page = tmp_path / "commands.md"

@@ -107,7 +107,7 @@ def test_links_without_a_user_last_while_anyone_may_read(servers, operator, fetc
 )
 def test_a_link_ends_with_the_key_or_the_permission(operator, user, fetch, revoke):
     with user("zoë/1", read=["b/"]) as client:
-        with pytest.raises(BadRequestError, match="an admin can make one with bin/fs users key 'zoë/1'"):
+        with pytest.raises(BadRequestError, match="an admin can make one with quintet-fs users key 'zoë/1'"):
             client.share("b/a")
         key = operator.users.new_key("zoë/1")
         url = client.share("b/a")
