@@ -11,6 +11,7 @@ from typing import Final
 from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, Name
 from fileserver.model.formats.settings import why_not_storable
+from fileserver.model.names import text_of
 from fileserver.model.schema import UnknownField
 from fileserver.protocol.fields import NAME
 from fileserver.store.formats.dumped_rows import row_from
@@ -43,5 +44,5 @@ def why_file_is_refused(dumped_name: Name, file: File) -> str | None:
     except UnknownField:
         raise
     except ValueError as error:
-        return f"{name.decode(errors='replace')!r}: {error}"
+        return f"{text_of(name)!r}: {error}"
     return None

@@ -21,7 +21,7 @@ from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
 from fileserver.model.formats.released.settings_text import without_empty_settings
 from fileserver.model.formats.settings import parse_settings
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.schema import UnknownField
 from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.reply_buffer import MalformedReplyError, NewerDumpError
@@ -163,7 +163,7 @@ def _received(download: Download) -> Iterator[Item]:
         if download.streamed_bytes:
             dumped_name, _ = expect(FilePage, download.item).files[0]
             name, _, _ = dumped_name.partition(SEPARATOR)
-            path = path_of(name).decode(errors="replace")
+            path = text_of(path_of(name))
             why += f" while sending {path}"
         # A server also closes the connection if it can't read some content. That is rare, and `health` reports it.
         advice = "The server may have been restarted: try again, and run quintet-fs health if that fails too"

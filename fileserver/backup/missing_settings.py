@@ -21,6 +21,7 @@ from fileserver.model.formats.record_kinds import KINDS, BucketLifecycle, Config
 from fileserver.model.formats.settings import settings_records
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.rule_set import RuleSet
+from fileserver.model.names import text_of
 from fileserver.model.queries import GetRights
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import NO_SETTINGS, TLS_ONLY
@@ -187,7 +188,7 @@ def _users(source: VisibleSettings, target: VisibleSettings, prefix: Name) -> li
     public = theirs.get(ANYONE, [])
     restricted = {name for name in present if not _includes(theirs.get(name, []) + public, ours[name])}
     lost_keys = {*source.key_holders} - {*target.key_holders}
-    keyless = {name for name in present if name.decode(errors="replace") in lost_keys}
+    keyless = {name for name in present if text_of(name) in lost_keys}
     findings = (
         ("these users", absent, "users"),
         ("permissions of these users", restricted, "users"),
@@ -221,4 +222,4 @@ def _overlaps(prefix: Name, other: Name) -> bool:
 
 
 def _shown(prefix: Name) -> str:
-    return repr(starred(prefix).decode(errors="replace")) if prefix else "all files"
+    return repr(text_of(starred(prefix))) if prefix else "all files"

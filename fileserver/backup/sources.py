@@ -23,6 +23,7 @@ from fileserver.client.streaming.local_file import is_pipe
 from fileserver.model.answers import FilePage
 from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import File, Name
+from fileserver.model.names import text_of
 from fileserver.platforms.held_directory import HeldDirectory
 from fileserver.protocol.reply_parser import Item, Streamed
 from fileserver.store.tables.kept.dump_view import SEPARATOR
@@ -247,7 +248,7 @@ class DirectorySource(OpenBackup):
                 self._directory.reset_times(record.path)
         except OSError:
             why += "; remove it from the latest backup, so that the next one fetches it again"
-        return DamagedContent(f"{record.path.decode(errors='replace')} {why}")
+        return DamagedContent(f"{text_of(record.path)} {why}")
 
     def _open(self, path: bytes) -> BinaryIO:
         descriptor = self._directory.open(path)

@@ -24,7 +24,7 @@ from fileserver.model import commands, names
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes, describe_timestamp, is_timestamp
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
-from fileserver.model.names import is_forbidden, is_too_long, stored_name
+from fileserver.model.names import is_forbidden, is_too_long, stored_name, text_of
 from fileserver.protocol.details import attributes_of
 from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, LineError
 
@@ -130,7 +130,7 @@ def refuse_escapes(text: str) -> None:
     if type(text) is EscapedText or not has_escapes(text):
         return
     name = text.encode(errors="replace")
-    other_path = names.path_of(name).decode(errors="replace")
+    other_path = text_of(names.path_of(name))
     raise BadRequestError(
         f"{text!r} is ambiguous, because it contains an escape: pass PurePosixPath({text!r}) for exactly that path, "
         f"or the name {name!r} for the path {other_path!r}"

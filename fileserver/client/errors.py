@@ -13,7 +13,7 @@ from fileserver.client.results import Instant, Summary, returned_path, returned_
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 from fileserver.model.keeping.kept import Unknown
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 
 ErrorT = TypeVar("ErrorT", bound="ClientError")
 
@@ -80,7 +80,7 @@ class ChangedAgainError(VersionError):
         first = min(reasons)
         super().__init__(0, first.decode("utf-8", "replace"))
         self.args = reasons, undone
-        self.reasons = {returned_path(path_of(name).decode("utf-8", "replace")): why for name, why in reasons.items()}
+        self.reasons = {returned_path(text_of(path_of(name))): why for name, why in reasons.items()}
         """Why each file is in the way, by path."""
         self.paths = sorted(self.reasons)
         self.undone = undone

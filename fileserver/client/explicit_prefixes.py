@@ -9,6 +9,7 @@ from collections.abc import Container
 from typing import Final
 
 from fileserver.client.errors import BadRequestError
+from fileserver.model.names import text_of
 
 _SEPARATORS: Final = (b"/", b"-", b"_", b".", b":")
 _STAR: Final = b"*"
@@ -55,5 +56,5 @@ def refuse_starred_target(source: bytes, target: bytes) -> None:
 
 def _quoted(prefix: bytes) -> str:
     """Quote a prefix for the shell, even where `shlex.quote` wouldn't."""
-    text = prefix.decode(errors="replace").replace("%20", " ").replace("'", "'\\''")
+    text = text_of(prefix).replace("%20", " ").replace("'", "'\\''")
     return f"'{text}'"

@@ -57,6 +57,11 @@ def path_of(name: Name) -> bytes:
     return re.sub(_ESCAPE, lambda escape: unquote_to_bytes(escape[0]), name) if _PERCENT in path else path
 
 
+def text_of(name: bytes) -> str:
+    """Return a name, path or prefix for people. A prefix can end within a character, and a user's input be no UTF-8."""
+    return name.decode(errors="replace")
+
+
 def is_too_long(name: Name) -> bool:
     """Return whether the path of a name has more than `PATH_BYTES_MAX`."""
     return len(name) > PATH_BYTES_MAX and (len(name) > NAME_BYTES_MAX or len(path_of(name)) > PATH_BYTES_MAX)

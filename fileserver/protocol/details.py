@@ -39,7 +39,7 @@ from fileserver.model.keeping.kept import (
     as_version,
     exptime_for,
 )
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.schema import encode_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
 
@@ -160,8 +160,8 @@ def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE) ->
 def _members_of(name: Name, file: File, clock_us: int, fate: Fate, *, with_renamed: bool) -> str:
     """Return the members of a file's JSON object. Listings run this for each file, so a plain one takes few calls."""
     version, deadline_us, size, _, attributes, modified_us, origin = file
-    quoted_name = _quoted(name.decode("utf-8", "replace"))
-    quoted_path = _quoted(path_of(name).decode("utf-8", "replace")) if _PERCENT in name else quoted_name
+    quoted_name = _quoted(text_of(name))
+    quoted_path = _quoted(text_of(path_of(name))) if _PERCENT in name else quoted_name
     if not version:
         return f'"name": {quoted_name}, "path": {quoted_path}, "folder": true'
     optional = ""

@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 import trio
 
 from fileserver.client import NotAppliedError, OutcomeUnknownError
+from fileserver.model.names import text_of
 from fileserver.webhooks.backlog import Backlog, DeliveryStatus, Event
 from fileserver.webhooks.payloads import payload
 from fileserver.webhooks.receiver import DeliveryError, OverloadError, Receiver
@@ -290,4 +291,4 @@ class Notifier:
 
 
 def _subject(event: Event) -> str:
-    return f"{event.name.decode(errors='replace')} (version {event.version})"
+    return f"{text_of(event.name)} (version {event.version})"

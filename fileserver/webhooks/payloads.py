@@ -8,7 +8,7 @@ from urllib.parse import quote_plus
 
 from fileserver.gateway.s3.api import metadata
 from fileserver.model.files import EPOCH, MICROSECOND, File
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.webhooks.backlog import CREATED, REMOVED, Event
 
 _EVENT_NAMES: Final = {CREATED: "s3:ObjectCreated:Put", REMOVED: "s3:ObjectRemoved:Delete"}
@@ -26,7 +26,7 @@ class Description(NamedTuple):
 
 def payload(event: Event, description: Description) -> bytes:
     """Return the body of a POST. Fields that mean nothing here are empty, since typed receivers require them."""
-    path = path_of(event.name).decode(errors="replace")
+    path = text_of(path_of(event.name))
     bucket, _, key = path.partition("/")
     name = _EVENT_NAMES[event.kind]
     author = {"principalId": event.author or description.author}

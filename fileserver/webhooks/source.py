@@ -21,6 +21,7 @@ from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import CopyRecords, Details, EventPage, FoundVersion
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version
+from fileserver.model.names import text_of
 from fileserver.model.queries import FindVersion, GetStatus, Info, ListCopyRecords, Log, Query
 from fileserver.model.s3.version_ids import id_of
 from fileserver.webhooks.backlog import CREATED, Event
@@ -65,8 +66,8 @@ def require_cluster(client: Client, cluster_id: str | None) -> None:
 
 def _require_permission(client: Client, prefix: Name) -> None:
     if not run(may_read_all(client.session, prefix)):
-        shown = prefix.decode(errors="replace")
-        permission = shlex.quote(starred(prefix).decode(errors="replace"))
+        shown = text_of(prefix)
+        permission = shlex.quote(text_of(starred(prefix)))
         raise DeniedError(
             f"the user can't read all of {shown}, so events would be missing: "
             f"sign in as one with `--read {permission}`, or grant that with `quintet-fs users change`, "

@@ -41,7 +41,7 @@ from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
 from fileserver.model.locks.lock_marks import is_lock, without_mark
-from fileserver.model.names import is_too_long, path_of
+from fileserver.model.names import is_too_long, path_of, text_of
 from fileserver.model.queries import Info, Query, ReadRange
 from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of, is_journal
 
@@ -343,7 +343,7 @@ class Writer:
         elif isinstance(error, NoSuchFileError | VersionError):
             self._report_outdated(name)
         elif isinstance(error, DeniedError) or error.reason in _FULL:
-            with naming(name.decode(errors="replace")):
+            with naming(text_of(name)):
                 raise error
         else:
             self._fail(name, str(error))

@@ -22,6 +22,7 @@ from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, RuleProtection, RuleState
+from fileserver.model.names import text_of
 from fileserver.model.queries import ListRules
 from fileserver.model.values import replace
 
@@ -59,7 +60,7 @@ class RuleCopier:
         # Narrow rules go first. After an interruption, they would otherwise seem to shorten the wide ones.
         for prefix, rule in reversed(ours.items()):
             covering = next((prefix[:end] for end in range(len(prefix), -1, -1) if prefix[:end] in theirs), prefix)
-            shown = starred(prefix).decode(errors="replace")
+            shown = text_of(starred(prefix))
             longer = _longer(rule, theirs.get(covering, rule))
             is_covered = covering in theirs and longer == replace(theirs[covering], name=prefix)
             if is_covered and their_protections.get(covering, NO_RULE_PROTECTION).is_locked_for(prefix):
@@ -101,7 +102,7 @@ class RuleCopier:
         theirs = self._protections[self._pair.target]
         for rule_prefix, protection in self._protections[self._pair.source].items():
             prefix = max(rule_prefix, self._pair.prefix, key=len)
-            shown = starred(prefix).decode(errors="replace")
+            shown = text_of(starred(prefix))
             covering = (theirs.get(prefix[:end], NO_RULE_PROTECTION) for end in range(len(prefix) + 1))
             if protection.is_locked_for(prefix) and not any(each.is_locked_for(prefix) for each in covering):
                 self._warn(f"the lock on {shown!r} isn't copied: run quintet-fs keep --lock in the standby too")

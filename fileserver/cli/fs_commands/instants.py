@@ -17,6 +17,7 @@ from fileserver.client import Client, FileInfo, Instant, NoSuchFileError, Unknow
 from fileserver.client.arguments import check_when
 from fileserver.client.history.past import skipping_notes
 from fileserver.model.keeping.kept import Unknown
+from fileserver.model.names import text_of
 
 _FORMS: Final = (
     "a version, a date such as '2026-05-04 09:00', 2026-05-04T07:00:00Z or @1777878000, or an age such as 90s, 2h or 7d"
@@ -102,7 +103,7 @@ def announce(instant: Instant) -> None:
 
 def absence(name: bytes, instant: Instant, what: str = "file or folder") -> NoSuchFileError:
     """Return the error for a name that didn't exist at an instant."""
-    return NoSuchFileError(f"there was no such {what} at {instant}: {name.decode('utf-8', 'replace')}")
+    return NoSuchFileError(f"there was no such {what} at {instant}: {text_of(name)}")
 
 
 def file_at(client: Client, name: bytes, at: int | datetime) -> FileInfo:

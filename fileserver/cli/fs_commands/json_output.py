@@ -12,11 +12,11 @@ import click
 from fileserver.cli.terminal import is_terminal
 from fileserver.model.files import MICROSECONDS, File, Name
 from fileserver.model.keeping.kept import Fate
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.protocol.details import encode_date, encode_whole_fate
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
-_to_json: Final = json.JSONEncoder(ensure_ascii=False, default=lambda name: name.decode("utf-8", "replace")).encode
+_to_json: Final = json.JSONEncoder(ensure_ascii=False, default=text_of).encode
 
 
 def print_json(**values: Any) -> None:

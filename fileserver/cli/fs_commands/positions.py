@@ -10,6 +10,7 @@ from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.errors import lacks_permission
 from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import Name
+from fileserver.model.names import text_of
 from fileserver.webhooks import state_file
 from fileserver.webhooks.record import WebhookRecord, not_yours, remove_record
 from fileserver.webhooks.source import current_state, has_inherited_files
@@ -49,7 +50,7 @@ def announce_new(record: WebhookRecord, version: int) -> None:
     if record.client.list(record.prefix, limit=1):
         rest = "`--set-position 0` reports the existing files"
     else:
-        rest = f"no file's name begins with {record.prefix.decode(errors='replace')} yet"
+        rest = f"no file's name begins with {text_of(record.prefix)} yet"
     warn(f"the webhook {record.id} is new, so it begins now, after version {version}; {rest}")
 
 

@@ -21,7 +21,7 @@ from fileserver.model.access.users import GET, LEVELS, Rights, is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.names import path_of, up_to_slash
+from fileserver.model.names import path_of, text_of, up_to_slash
 from fileserver.model.queries import GetBucket, ListFiles
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
 
@@ -108,7 +108,7 @@ async def refuse_lost_protection(session: AnySession, move: Move) -> None:
     except DeniedError:  # The move is about to be denied too, with a better message.
         return
     if loss := describe_lost_protection(found.settings):
-        raise DataLossError(loss, [path_of(move.source).decode(errors="replace")])
+        raise DataLossError(loss, [text_of(path_of(move.source))])
 
 
 async def _read_documents(
@@ -193,7 +193,7 @@ def _permissions(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
         prefixes_of = dict(zip(LEVELS, (rights.read, rights.write, rights.admin), strict=True))
         for level, prefix, (_, new) in granted:
             if not is_within(new, prefixes_of[level]):
-                name = user.name.decode(errors="replace")
+                name = text_of(user.name)
                 yield Setting("permission", prefix, f"the {level.decode()} permission of {name} for {_shown(prefix)}")
 
 
@@ -245,4 +245,4 @@ def _documents(documents: Mapping[Name, Mapping[str, str]], move: Move) -> Itera
 
 
 def _shown(prefix: Name) -> str:
-    return path_of(starred(prefix)).decode(errors="replace") or "all files"
+    return text_of(path_of(starred(prefix))) or "all files"

@@ -10,7 +10,7 @@ from fileserver.client.history.rules import list_rules
 from fileserver.client.session import files_in
 from fileserver.model.commands import Proposal, SetBucket, SetLifecycle
 from fileserver.model.files import Name
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.queries import GetBucket, ListFiles, MayWrite
 from fileserver.model.s3.buckets import NO_SETTINGS, POLICY, TLS_ONLY, BucketSettings
 
@@ -43,7 +43,7 @@ async def remove_leftovers(session: AnySession, bucket: Name) -> str:
     if not leftovers or not await _is_known_to_be_missing(session, bucket):
         return ""
     if not is_admin:
-        shown = path_of(bucket).decode(errors="replace")
+        shown = text_of(path_of(bucket))
         raise DeniedError(f"{shown} would inherit {leftovers} of an earlier bucket: let an admin create it")
     if has_policy:
         others = {name: text for name, text in old.documents.items() if name not in (POLICY, TLS_ONLY)}

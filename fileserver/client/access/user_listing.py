@@ -14,6 +14,7 @@ from fileserver.client.errors import DeniedError
 from fileserver.client.history.past import AnySession
 from fileserver.model.access.users import ANYONE
 from fileserver.model.answers import Status
+from fileserver.model.names import text_of
 from fileserver.model.queries import ListSecrets
 
 _ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
@@ -55,4 +56,4 @@ def _as_json(user: User) -> dict[str, Any]:
 
 
 def _text(prefix: bytes) -> str:
-    return prefix.decode("utf-8", "replace")
+    return text_of(prefix)

@@ -26,6 +26,7 @@ from fileserver.model.access import users
 from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.access.users import BACKUP, BACKUP_KEYS, BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, Permission
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
+from fileserver.model.names import text_of
 from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
 
 Prefixes = Iterable[AnyName]
@@ -355,7 +356,7 @@ def token_setting(token: str, salt: bytes | None = None) -> bytes:
 
 def _user(user: users.User) -> User:
     read, write, admin = (tuple(prefix for each, prefix in user.permissions if each == level) for level in LEVELS)
-    name = user.name.decode("utf-8", "replace")
+    name = text_of(user.name)
     levels = {level for level, _ in user.permissions}
     return User(
         name,

@@ -13,6 +13,7 @@ from fileserver.client.session import expect, status_in
 from fileserver.model.answers import Details
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import At
+from fileserver.model.names import text_of
 from fileserver.model.queries import GetStatus, Info
 
 
@@ -29,7 +30,7 @@ class Absence(NamedTuple):
 
 async def explain_absence(session: AnySession, name: Name, version: int) -> Absence:
     """Say why a version of a file wasn't found. Versions count the changes of all files, so it may be another's."""
-    text = name.decode("utf-8", "replace")
+    text = text_of(name)
     quoted = shlex.quote(text)
     if not 0 < version <= status_in(await session.call(GetStatus())).version:
         return Absence(f"there is no version {version} yet")
@@ -58,7 +59,7 @@ async def explain_under_rule(session: AnySession, name: Name, version: int | Non
 
 
 async def _cause_without_history(session: AnySession, name: Name, version: int) -> str:
-    text = name.decode("utf-8", "replace")
+    text = text_of(name)
     try:
         then = expect(Details, await session.call(Info(name, version=At(version)))).file
     except NoSuchFileError:

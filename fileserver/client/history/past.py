@@ -17,7 +17,7 @@ from fileserver.model.answers import FoundInstant
 from fileserver.model.commands import SetRule
 from fileserver.model.files import Name, date_of
 from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
-from fileserver.model.names import is_too_long, up_to_slash
+from fileserver.model.names import is_too_long, text_of, up_to_slash
 from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules
 from fileserver.model.values import replace
 from fileserver.protocol.requests import Request
@@ -183,7 +183,7 @@ async def explaining_gaps(session: AnySession, name: Name, at: When, *, is_prefi
 async def _explained(
     session: AnySession, name: Name, error: GoneError, unknown: Unknown, *, is_prefix: bool
 ) -> UnknownPastError:
-    subject = name.decode("utf-8", "replace") or "the top folder"
+    subject = text_of(name) or "the top folder"
     since = None
     if await has_rule(session, name):
         since = Instant(error.version, None)
@@ -199,14 +199,14 @@ async def _explained(
         folder = name
         if not is_prefix and b"/" in name:
             folder = up_to_slash(name)
-        command = f"quintet-fs keep {shlex.quote(starred(folder).decode('utf-8', 'replace'))} --days 30"
+        command = f"quintet-fs keep {shlex.quote(text_of(starred(folder)))} --days 30"
         text = (
             f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "
             f"{error.version} on; to keep them in future, run {command}"
         )
     explained = UnknownPastError(text, error.version, since)
     explained.error = error.error
-    explained.name = name.decode("utf-8", "replace")
+    explained.name = text_of(name)
     explained.unknown = unknown
     return explained
 
@@ -221,7 +221,7 @@ def leave_out_command(prefix: Name, rules: Sequence[KeepRule]) -> SetRule:
     covering = [rule for rule in rules if prefix.startswith(rule.prefix)]
     in_force = max((rule for rule in covering if rule.state is not RuleState.ENDED), default=None)
     if in_force is None:
-        raise NoSuchFileError(f"no rule covers {prefix.decode('utf-8', 'replace')!r}, so nothing is kept there")
+        raise NoSuchFileError(f"no rule covers {text_of(prefix)!r}, so nothing is kept there")
     # No version may go sooner than before. Ended rules still limit what they have kept.
     limiting = [rule for rule in covering if rule >= in_force]
     age_us = _loosest([rule.age_us for rule in limiting])

@@ -9,6 +9,7 @@ from fileserver.client.session import Reply, expect
 from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.errors import NOT_FOUND
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
+from fileserver.model.names import text_of
 from fileserver.model.queries import Info
 
 
@@ -26,7 +27,7 @@ async def purge_fully(
         except (GoneError, NoSuchFileError):
             if count := expect(int, await change(command)):  # A tombstone can't be read, but can be purged.
                 return count
-            name = command.name.decode("utf-8", "replace")
+            name = text_of(command.name)
             error = NoSuchFileError(f"there is no such file: {name}", name)
             error.error = NOT_FOUND
             raise error from None

@@ -13,7 +13,7 @@ from fileserver.model.commands import SetRule
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.queries import ListRules, PreviewRule
 
 if TYPE_CHECKING:
@@ -55,14 +55,14 @@ async def describe_loss(session: AnySession, change: SetRule) -> str | None:
     if not removals.versions:
         return None
     versions = "1 version" if removals.versions == 1 else f"{removals.versions} versions"
-    where = path_of(starred(change.name)).decode(errors="replace") or "all files"
+    where = text_of(path_of(starred(change.name))) or "all files"
     return f"this permanently removes {versions} ({removals.size_bytes} bytes) from {where}"
 
 
 async def refuse_removals(session: AnySession, change: SetRule) -> None:
     """Raise DataLossError if a change of a rule would remove versions at once."""
     if loss := await describe_loss(session, change):
-        raise DataLossError(loss, [path_of(change.name).decode(errors="replace")])
+        raise DataLossError(loss, [text_of(path_of(change.name))])
 
 
 def blame_rule(error: NoSuchFileError) -> None:
@@ -75,7 +75,7 @@ async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:
     for rule in (await list_rules(session, prefix)).rules:
         is_narrower = len(rule.prefix) > len(prefix)
         if is_narrower and rule.state is not RuleState.ENDED and not rule.keeps_every_version:
-            raise _refusal(Invalid(Reason.LOCK_NEEDS_RULE, (f"'{rule.prefix.decode(errors='replace')}'",)))
+            raise _refusal(Invalid(Reason.LOCK_NEEDS_RULE, (f"'{text_of(rule.prefix)}'",)))
 
 
 def _refusal(cause: Invalid) -> BadRequestError:

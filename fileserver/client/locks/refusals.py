@@ -9,6 +9,7 @@ from __future__ import annotations
 from fileserver.client.errors import LockHeldError
 from fileserver.model.files import File, Name
 from fileserver.model.locks.lock_marks import is_held_lock, lock_held
+from fileserver.model.names import text_of
 
 
 def refuse_held_lock(name: Name, file: File) -> None:
@@ -17,5 +18,5 @@ def refuse_held_lock(name: Name, file: File) -> None:
         refusal = lock_held(name, file.version)
         error = LockHeldError(refusal.message)
         error.error = refusal
-        error.name = name.decode(errors="replace")
+        error.name = text_of(name)
         raise error

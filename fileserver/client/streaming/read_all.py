@@ -15,7 +15,7 @@ from fileserver.client.results import NamedFile, with_content
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Busy, Reason
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.queries import Dump
 from fileserver.protocol.reply_parser import End
 
@@ -31,7 +31,7 @@ async def read_all(session: Session, prefix: bytes) -> list[NamedFile]:
 
     async def attempt(connection: Connection) -> Reply:
         with await _begin(connection, call) as dump:
-            files.extend(await _collect(dump, prefix.decode(errors="replace")))
+            files.extend(await _collect(dump, text_of(prefix)))
             return dump.item
 
     call.transfer = attempt

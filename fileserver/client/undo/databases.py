@@ -16,6 +16,7 @@ from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
+from fileserver.model.names import text_of
 from fileserver.model.queries import ReadRange
 from fileserver.model.sqlite_files import (
     FRAME_HEADER,
@@ -149,7 +150,7 @@ async def _is_uncommitted(session: Streamer, journal: Reversal, database: Revers
 
 
 def _undecidable(journal: Reversal, database: Reversal) -> SplitDatabaseError:
-    journal_name, name = (shlex.quote(each.name.decode(errors="replace")) for each in (journal, database))
+    journal_name, name = (shlex.quote(text_of(each.name)) for each in (journal, database))
     return SplitDatabaseError(
         f"nothing was changed, because the SQLite database {name} is encrypted or damaged, so it isn't known whether "
         f"it needs its journal {journal_name}, which would roll back its last transaction: bring back the database "

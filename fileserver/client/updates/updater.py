@@ -18,6 +18,7 @@ from fileserver.model.commands import Cas, CasKeepingExpiry, Command, Proposal
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.locks.lock_marks import is_lock
+from fileserver.model.names import text_of
 from fileserver.model.queries import ReadRange
 
 _ATTEMPT_SECONDS_MIN: Final = 0.001
@@ -96,7 +97,7 @@ class Updater:
 
 
 def _contention_error(name: bytes, conflicts: int, timeout_seconds: float) -> NotAppliedError:
-    text = name.decode("utf-8", "replace")
+    text = text_of(name)
     error = NotAppliedError(
         f"{text} wasn't updated within {timeout_seconds:g} s, because other writers changed it during all "
         f"{conflicts} attempts: try again, or let the writers share a lock"

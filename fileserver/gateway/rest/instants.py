@@ -23,7 +23,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.answers import FoundInstant
 from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import Instant, Partly, RuleState, Unknown
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.queries import FindInstant, GetStatus, ListRules
 from fileserver.protocol.details import format_date
 
@@ -39,7 +39,7 @@ def describe(instant: Instant) -> dict[str, Any]:
 
 def describe_unknown(unknown: Unknown) -> dict[str, Any]:
     """Return the key ``unknown`` for JSON, if there are such files."""
-    files, prefixes = ([path_of(name).decode("utf-8", "replace") for name in names] for names in unknown)
+    files, prefixes = ([text_of(path_of(name)) for name in names] for names in unknown)
     return {"unknown": {"files": files, "prefixes": prefixes}} if unknown else {}
 
 

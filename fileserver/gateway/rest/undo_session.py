@@ -19,7 +19,7 @@ from fileserver.model.answers import UndoPage
 from fileserver.model.commands import Command
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.queries import PreviewUndo, Query
 from fileserver.protocol.requests import Request
 
@@ -81,7 +81,7 @@ async def describe_inverses(
 
 
 def _parameters_for(mistake: Mistake) -> dict[str, str]:
-    prefix = path_of(mistake.name).decode("utf-8", "replace")
+    prefix = text_of(path_of(mistake.name))
     parameters = {"prefix": prefix, "since": str(mistake.since), "until": str(mistake.until)}
     if mistake.by is not None:
         parameters["by"] = mistake.by.decode("utf-8", "replace")

@@ -19,6 +19,7 @@ from fileserver.gateway.http.messages import IncompleteBody, Response
 from fileserver.gateway.s3 import xml
 from fileserver.host.http.errors import Problem
 from fileserver.model.errors import Busy, Reason
+from fileserver.model.names import text_of
 
 _CODES: Final = {
     307: "TemporaryRedirect",
@@ -118,7 +119,7 @@ def new_request_id() -> str:
 def error_response(error: S3Error, raw_path: bytes = b"") -> Response:
     """Return the response that reports an error."""
     request_id = new_request_id()
-    resource = raw_path.decode("utf-8", "replace") or None
+    resource = text_of(raw_path) or None
     fields = xml.fields(Code=error.code, Message=error.message, **error.fields, Resource=resource, RequestId=request_id)
     body = xml.document("Error", fields, namespace="")
     headers = {"Content-Type": "application/xml", "x-amz-request-id": request_id, **error.headers}

@@ -12,6 +12,7 @@ from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.health.status import StandbyStatus, WebhookStatus
+from fileserver.model.names import text_of
 from fileserver.model.schema import Since, StoredAs
 from fileserver.model.versions import STANDBYS_SINCE, WEBHOOKS_SINCE
 
@@ -63,7 +64,7 @@ def _standby_status(record: ProgressRecord, age_seconds: float) -> StandbyStatus
     status = StandbyStatus(
         address=record.address.decode(),
         cluster_id=record.key.decode(),
-        prefix=record.prefix.decode(errors="replace"),
+        prefix=text_of(record.prefix),
         user=record.user.decode(errors="replace"),
     )
     if record.is_filled:
@@ -76,7 +77,7 @@ def webhook_statuses(records: Iterable[ProgressRecord], clock_us: int, date_us: 
     return [
         WebhookStatus(
             id=webhook_id(record.key),
-            prefix=record.prefix.decode(errors="replace"),
+            prefix=text_of(record.prefix),
             user=record.user.decode(errors="replace"),
             version=record.version,
             behind_seconds=record.age_seconds(clock_us, date_us),

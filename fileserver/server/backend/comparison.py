@@ -19,7 +19,7 @@ from fileserver.model.content.contents import is_hole, pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import File
 from fileserver.model.health.status import CheckpointStatus
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.reader import READ_AT_ONCE, bytes_to_read
 from fileserver.store.formats.batches import encode_batch
@@ -105,7 +105,7 @@ class Comparison:
             name=self.checkpoint.decode("utf-8", "replace"),
             files=self.files,
             large_bytes=self.large_bytes,
-            unreadable=None if self.unreadable is None else path_of(self.unreadable).decode("utf-8", "replace"),
+            unreadable=None if self.unreadable is None else text_of(path_of(self.unreadable)),
             digest=self.digest,
             scrubbed_bytes=0 if begun_bytes is None else self._node.scrubber.read_bytes - begun_bytes,
             damaged=self._damaged,

@@ -10,7 +10,7 @@ import attrs
 from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.content.blobs import Blob, BlobId
 from fileserver.model.content.contents import Content, extents_of
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.store.content.blob_counts import BlobCounts
 from fileserver.store.store import Store
@@ -49,7 +49,7 @@ def find_damage(directory: BlobDirectory, store: Store, in_log: Container[BlobId
                 if damage := _check(directory, blob, is_in_log=blob.id in in_log):
                     found[blob.id] = damage
             if damage := found.get(blob.id):
-                damage.paths[path_of(name).decode(errors="replace") + suffix] = None
+                damage.paths[text_of(path_of(name)) + suffix] = None
     return [*found.values()]
 
 

@@ -23,7 +23,7 @@ import trio
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.health.status import RuleGrowth
 from fileserver.model.keeping.kept import KeepRule, RuleState
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.server.resources.memory_use import BLOB_BYTES, ROW_BYTES
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SEALED_BYTES_MIN
 from fileserver.store.store import Store
@@ -266,4 +266,4 @@ def _busiest_folder(prefix: Name, names: Iterable[Name]) -> Name:
 
 
 def _text(prefix: Name) -> str:
-    return path_of(prefix).decode(errors="replace")
+    return text_of(path_of(prefix))

@@ -15,6 +15,7 @@ from fileserver.model.access.token_hashes import credential_of
 from fileserver.model.access.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
+from fileserver.model.names import text_of
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.server.directory import state_files
 from fileserver.server.directory.state_check import ADMINS_NAME
@@ -92,7 +93,7 @@ def _keep_marks(paths: list[Path]) -> None:
 
 async def _update_bucket(member: Member, marker: bytes, environment: Environment) -> None:
     store = member.backend.store
-    bucket = marker.decode(errors="replace").removesuffix("/")
+    bucket = text_of(marker).removesuffix("/")
     is_new = bucket in environment.buckets and not store.count(marker)
     old = store.buckets.settings_of(marker)
     new = with_download(bucket, old) if bucket in environment.public_buckets else without_download(bucket, old)

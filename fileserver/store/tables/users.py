@@ -49,6 +49,7 @@ from fileserver.model.access.users import (
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.fingerprints import fingerprint_of
+from fileserver.model.names import text_of
 from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
 from fileserver.store.refused import Refused
 from fileserver.store.tables.revocation_table import RevocationTable
@@ -128,7 +129,7 @@ class UserTable:
 
     def first_awaiting_keys(self) -> list[str]:
         """Return some of the `awaiting_keys`, for the status."""
-        return [name.decode(errors="replace") for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
+        return [text_of(name) for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
 
     @property
     def has_backup_user(self) -> bool:

@@ -7,6 +7,7 @@ from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import visible
 from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.explicit_prefixes import starred
+from fileserver.model.names import text_of
 
 
 def warn_of_odd_prefix(subject: str, prefix: str) -> None:
@@ -22,4 +23,4 @@ def shown_prefix(prefix: bytes) -> str:
 
 def visible_name(name: bytes) -> str:
     """Return a name without characters that could mislead a terminal's user."""
-    return visible(shown(name.decode("utf-8", "replace")))
+    return visible(shown(text_of(name)))

@@ -21,7 +21,7 @@ from fileserver.client.history.all_versions import readable_versions
 from fileserver.client.history.other_names import OtherNames
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.keeping.kept import VersionKind
-from fileserver.model.names import is_too_long
+from fileserver.model.names import is_too_long, text_of
 
 _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
 """Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
@@ -53,9 +53,9 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         others = OtherNames(client.session, encoded, recursive=recursive, version=version)
         others.search()
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
-    warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
+    warn(f"versions and deletions purged from {shown(text_of(encoded), sys.stderr)}: {count}")
     for other in sorted(others.found):
-        text = shown(other.decode("utf-8", "replace"), sys.stderr)
+        text = shown(text_of(other), sys.stderr)
         warn(f"a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command_line('purge', text)}")
     has_lost_track = others.has_unknown_source or others.has_unknown_target or others.has_untraced_version
     if has_lost_track or not others.is_finished:
@@ -81,7 +81,7 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
 
 def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
-    text = name.decode("utf-8", "replace")
+    text = text_of(name)
     if recursive and was_folder(client, name):
         return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):

@@ -31,6 +31,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, LEVELS, Permission
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
+from fileserver.model.names import text_of
 from fileserver.model.s3.buckets import bucket_of
 
 _ANYONE: Final = ANYONE.decode()
@@ -323,7 +324,7 @@ def _as_option(permission: Permission) -> str:
     level, prefix = permission
     if level in BACKUP_LEVELS:
         return f"--{level.decode()}"
-    return f"--{level.decode()} {shlex.quote(starred(prefix).decode(errors='replace'))}"
+    return f"--{level.decode()} {shlex.quote(text_of(starred(prefix)))}"
 
 
 @users.command()

@@ -15,7 +15,7 @@ from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.store.formats.dumped_rows import row_named
 from fileserver.store.tables.kept.dump_view import SEPARATOR
@@ -113,7 +113,7 @@ def fail_if_lost(lost: Sequence[Name], done: str) -> None:
 def _purge_command(dumped_name: Name) -> str:
     """Return the command that removes one kept version, and spares the file's other versions."""
     row = row_named(dumped_name)
-    return command_line("purge", "--version", str(row.id), "--", row.name.decode(errors="replace"))
+    return command_line("purge", "--version", str(row.id), "--", text_of(row.name))
 
 
 def warn_of_unverified(names: Collection[Name]) -> None:
@@ -127,7 +127,7 @@ def warn_of_unverified(names: Collection[Name]) -> None:
 def path_in_backup(name: Name) -> str:
     """Return the path of a file or a kept version, for messages."""
     name, is_kept, _ = name.partition(SEPARATOR)
-    return path_of(name).decode(errors="replace") + (" (a kept version)" if is_kept else "")
+    return text_of(path_of(name)) + (" (a kept version)" if is_kept else "")
 
 
 def counted_settings(settings: ClusterSettings) -> str:

@@ -38,6 +38,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.model.access.users import ADMIN, ANYONE, Permission
 from fileserver.model.formats.dump_formats import WITH_OMITTED_KEYS
 from fileserver.model.health.problems import domain_problems
+from fileserver.model.names import text_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
@@ -222,7 +223,7 @@ def _tell_of_access(settings: ClusterSettings) -> None:
     """Say whom the backup lets in, since that can be more than the cluster had allowed."""
     given = {user.name: user.permissions for user in settings.users if user.name != ANYONE}
     public = public_permissions(settings)
-    if admins := [name.decode(errors="replace") for name, own in given.items() if ADMIN in dict(own)]:
+    if admins := [text_of(name) for name, own in given.items() if ADMIN in dict(own)]:
         warn(f"the admins are now: {', '.join(admins)}")
         warn("users, tokens and keys that were removed or replaced after the backup work again: check quintet-fs users")
     if admins or public:
@@ -234,7 +235,7 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
     """Say what the backup didn't contain, and what to do about each part."""
     users = restored.settings.users
     set_key = "set each again with quintet-fs users key NAME --from FILE, or omit --from for a new one"
-    if names := [user.name.decode(errors="replace") for user in users if user.awaits_key]:
+    if names := [text_of(user.name) for user in users if user.awaits_key]:
         warn(f"to do: without --with-keys, the backup lacks the S3 keys of {', '.join(names)}: {set_key}")
     elif users and restored.dump_format < WITH_OMITTED_KEYS and not any(user.key for user in users):
         warn(f"to do: the backup has no S3 keys, which only --with-keys saves: if any user had one, {set_key}")

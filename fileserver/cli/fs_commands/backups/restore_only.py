@@ -25,7 +25,7 @@ from fileserver.client.explicit_prefixes import explicit_prefix, refuse_starred_
 from fileserver.client.history.databases import find_databases
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.names import name_of, path_of
+from fileserver.model.names import name_of, path_of, text_of
 from fileserver.model.queries import MayWrite
 from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of
 
@@ -34,9 +34,9 @@ class _Report(PrintedReport):
     def skipped(self, path: bytes, why: str) -> None:
         self.counts["skipped"] += 1
         if self._as_json:
-            self._print_json(action="skip", path=path.decode(errors="replace"))
+            self._print_json(action="skip", path=text_of(path))
         else:
-            self.warn(f"{path.decode(errors='replace')}: not restored, because {why}")
+            self.warn(f"{text_of(path)}: not restored, because {why}")
 
     def summarize(self, *, is_dry_run: bool) -> None:
         self.hide_bar()
@@ -183,7 +183,7 @@ def _advice_on_journal(journal: bytes, writer: Writer, *, overwrites: bool) -> s
 
 
 def _why_nothing(choice: Choice, selection: ChosenFiles) -> str:
-    prefix = choice.prefix.decode(errors="replace")
+    prefix = text_of(choice.prefix)
     what = f"the backup has no file {'named' if choice.is_exact else 'whose path begins with'} '{prefix}'"
     if selection.has_kept_versions:
         return f"{what}, only kept versions: use an earlier backup, or restore all of this one into a new cluster"

@@ -16,6 +16,7 @@ from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client.session import run
 from fileserver.model.answers import FilePage
+from fileserver.model.names import text_of
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.replies import encode_listed_files
 
@@ -46,7 +47,7 @@ def _print_pages(pages: Iterator[FilePage], as_json: bool) -> None:
         click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
         for name, file in files:
             expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
-            path = visible(shown(name.decode("utf-8", "replace")))
+            path = visible(shown(text_of(name)))
             print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {path}")
     else:
         for page in pages:

@@ -37,6 +37,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import BEGINNING, Instant
 from fileserver.model.keeping.undo import ListedChange
+from fileserver.model.names import text_of
 from fileserver.model.queries import ListChanges
 from fileserver.model.values import replace
 from fileserver.platforms.console import is_reader_gone
@@ -210,4 +211,4 @@ def _print_row(change: ListedChange) -> None:
 
 
 def _visible_name(name: bytes) -> str:
-    return visible(shown(name.decode(errors="replace")))
+    return visible(shown(text_of(name)))

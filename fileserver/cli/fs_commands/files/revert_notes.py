@@ -16,6 +16,7 @@ from fileserver.client.history.changes import Mistake
 from fileserver.client.session import run
 from fileserver.client.undo.inverse import inverses_of
 from fileserver.client.undo.planning import MAY_BE_ONLY_COPY
+from fileserver.model.names import text_of
 
 
 def report_permanent(names: Sequence[bytes], verb: str) -> None:
@@ -88,4 +89,4 @@ def _command_for(mistake: Mistake) -> str:
 
 def shown_name(name: bytes) -> str:
     """Return a name for a note on standard error."""
-    return shown(name.decode("utf-8", "replace"), sys.stderr)
+    return shown(text_of(name), sys.stderr)

@@ -50,7 +50,7 @@ from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, Und
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.protocol.fields import NOBODY
 
 _EXAMPLES: Final = """\b
@@ -324,4 +324,4 @@ def _listed(authors: Sequence[bytes]) -> str:
 
 
 def _paths(names: Sequence[Name]) -> list[str]:
-    return [path_of(name).decode("utf-8", "replace") for name in names]
+    return [text_of(path_of(name)) for name in names]

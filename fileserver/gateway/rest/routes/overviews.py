@@ -28,7 +28,7 @@ from fileserver.model.admin import Top
 from fileserver.model.answers import FilePage, Quotas, Status, Users
 from fileserver.model.files import Name
 from fileserver.model.health.status import ServerStatus
-from fileserver.model.names import path_of
+from fileserver.model.names import path_of, text_of
 from fileserver.model.quotas import Quota
 
 SIZED_FILES_MAX: Final = 100_000
@@ -156,4 +156,4 @@ async def _ask_other(
 
 def shown_path(name: Name) -> str:
     """Return the path of a name or prefix as text."""
-    return path_of(name).decode("utf-8", "replace")
+    return text_of(path_of(name))

@@ -50,7 +50,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Instant, Version
-from fileserver.model.names import name_of, path_of, stored_name
+from fileserver.model.names import name_of, path_of, stored_name, text_of
 from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import encode_version, fate_as_json
 
@@ -240,6 +240,6 @@ def _folder(given: Mapping[str, bytes]) -> Name:
     """Return the parameter ``prefix``. Without its slash, ``shop`` would include ``shopping/``. Raises Problem."""
     path = given.get("prefix", b"")
     if not path.endswith(b"/"):
-        why = f"prefix must be a folder with its final slash, such as shop/; it is {path.decode('utf-8', 'replace')!r}"
+        why = f"prefix must be a folder with its final slash, such as shop/; it is {text_of(path)!r}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     return checked_name(path)

@@ -26,7 +26,7 @@ from fileserver.gateway.s3.api.metadata import (
     xml_date,
 )
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
-from fileserver.model.names import name_of, path_of, stem_of
+from fileserver.model.names import name_of, path_of, stem_of, text_of
 from fileserver.model.queries import ListFiles
 
 _KEYS_MAX: Final = 1000
@@ -80,7 +80,7 @@ class KeyPage(Generic[T]):
         self.was_allowed = True
         folder_length = len(self.folder)
         for name, entry in found:
-            key = path_of(name).decode("utf-8", "replace")[folder_length:]
+            key = text_of(path_of(name))[folder_length:]
             if not key.startswith(self.prefix):
                 return
             group = common_prefix(key, self.prefix, self.delimiter) if self.delimiter else None

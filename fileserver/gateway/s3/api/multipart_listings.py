@@ -20,7 +20,7 @@ from fileserver.gateway.s3.api.versions import abort_headers
 from fileserver.model.answers import UploadList
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.multipart import LISTED_MAX, MultipartUpload, UploadedPart
-from fileserver.model.names import name_of, path_of, stem_of
+from fileserver.model.names import name_of, path_of, stem_of, text_of
 from fileserver.model.queries import ListUploads
 from fileserver.protocol.fields import is_upload_id
 
@@ -119,7 +119,7 @@ async def _entries(
         await call.wait_to_list(query)
         uploads = (await call.sender.upstream.ask(query, UploadList)).uploads
         for upload in uploads:
-            marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :]
+            marker = text_of(path_of(upload.name))[len(folder) :]
             id_marker = upload.id.decode()
             previous = group
             group = common_prefix(marker, prefix, delimiter)

@@ -11,6 +11,7 @@ from typing import Final
 
 from fileserver.model.access.users import Author
 from fileserver.model.commands import Proposal, Write
+from fileserver.model.names import text_of
 
 SLOW_TURN_US: Final = 100_000
 SUSPECT_US: Final = 20_000
@@ -37,7 +38,7 @@ class SlowTurns:
             self._suspect = {
                 "request": type(request).__name__,
                 "path": getattr(request, "name", getattr(request, "prefix", b"")).decode(errors="replace"),
-                "user": "" if author is None else author.name.decode(errors="replace"),
+                "user": "" if author is None else text_of(author.name),
             }
 
     def note_applied(self, proposals: Sequence[Proposal]) -> None:

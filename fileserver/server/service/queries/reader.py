@@ -35,6 +35,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.health.status import public_part
 from fileserver.model.keeping.kept import NO_FATE, At
 from fileserver.model.multipart import LISTED_MAX
+from fileserver.model.names import text_of
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
 from fileserver.protocol.details import format_date
 from fileserver.server.service.access import AccessControl
@@ -361,7 +362,7 @@ class Reader:
             if page:
                 is_denied = False
             if isinstance(query, queries.ListSecrets):
-                yield answers.Status({user.name.decode(errors="replace"): self._secrets_of(user) for user in page})
+                yield answers.Status({text_of(user.name): self._secrets_of(user) for user in page})
             elif query.is_complete:
                 yield answers.Users(page, {user.name: user.salt for user in page if _is_reusable_salt(user.salt)})
             else:
@@ -436,7 +437,7 @@ class Reader:
                 "write": [each.decode(errors="replace") for each in rights.write],
                 "admin": [each.decode(errors="replace") for each in rights.admin],
                 "anyone_reads": [each.decode(errors="replace") for each in open_to_all],
-                "user": name.decode(errors="replace"),
+                "user": text_of(name),
                 "is_admin": rights.has_all,
                 "is_signed_out": bool(users) and not name,
                 "needs_key": user is not None and not user.key and not rights.cover(user.permissions),
