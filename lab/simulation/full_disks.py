@@ -23,6 +23,7 @@ from fileserver.model.health.problems import problems_of
 from fileserver.model.health.status import ServerStatus
 from lab.replies import Reply
 from lab.simulation.checks.requests import Violation
+from lab.simulation.clients.line_client import gives_reason
 from lab.simulation.cluster.network import LinkQuality
 from lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from lab.simulation.cluster.simulated_disk import Survival
@@ -52,7 +53,6 @@ LOAD: Final = Load(
 
 _ORDER: Final = b"keyed order-17 attempt-%d append orders 2\r\n17\r\n"
 _NO_ROOM: Final = b"no room on the disk"
-_NO_ALLOWANCE: Final = Reason.ALLOWANCE_USED_UP.value.encode()
 _ADVISED_MIB: Final = re.compile(r"once (\d+) MiB are free")
 
 
@@ -214,7 +214,7 @@ class _Trial:
             while (reply := self._ask(b"delete-all long/%02d/\r\n" % folder)).word != b"OK":
                 if self._loop.now_us >= deadline_us:
                     raise Violation(f"deleting files under a rule gets {reply.line!r}, even after a purge")
-                if _NO_ALLOWANCE in reply.line:
+                if gives_reason(reply, Reason.ALLOWANCE_USED_UP):
                     self._renew()
                     self._purge_long_names()
                 self._client.pause(SECOND_US)

@@ -16,6 +16,7 @@ from random import Random
 from fileserver.model.commands import DeleteAll, RenameAll, Write
 from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Invalid, Reason, WrongVersion
 from fileserver.model.queries import Read
+from fileserver.protocol.replies import RELEASED_SENTENCES
 from lab.replies import Reply
 from lab.simulation.checks.consistency import Listed
 from lab.simulation.checks.renaming import FILE_ONTO_FOLDER, PATH_TOO_LONG
@@ -257,8 +258,9 @@ def _is_over_limit(environment: Environment, request: Request, reply: Reply) -> 
 
 
 def gives_reason(reply: Reply, reason: Reason) -> bool:
-    """Return whether a reply is an error with this reason."""
-    return all(part in reply.line for part in re.split(rb"\{\d*\}", reason.value.encode()))
+    """Return whether a reply without a code is an error with this reason."""
+    sentence = RELEASED_SENTENCES.get(reason, reason.value)
+    return all(part in reply.line for part in re.split(rb"\{\d*\}", sentence.encode()))
 
 
 def _listed(line: bytes) -> Listed:

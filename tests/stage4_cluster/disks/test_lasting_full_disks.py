@@ -270,7 +270,7 @@ async def test_a_mass_delete_under_a_rule_continues_after_a_purge(
             try:
                 assert client.delete_all(f"long/{folders[0]}/") == 100
             except NotAppliedError as error:
-                assert "bin/fs purge" in str(error)  # noqa: PT017 - the delete may succeed too
+                assert "quintet-fs purge" in str(error)  # noqa: PT017 - the delete may succeed too
                 return False
             folders.pop(0)
             return True

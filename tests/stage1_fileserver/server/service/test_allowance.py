@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.protocol.replies import RELEASED_SENTENCES
 from fileserver.server.service.new_clients import BURST
 from tests.support.fake_backend import OPERATOR_TOKEN, Client
 
-REFUSAL = b"ERR_INTERNAL not applied: " + Reason.ALLOWANCE_USED_UP.value.encode() + b"\r\n"
+REFUSAL = b"ERR_INTERNAL not applied: " + RELEASED_SENTENCES[Reason.ALLOWANCE_USED_UP].encode() + b"\r\n"
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ import pytest
 
 from fileserver.model.commands import ANY_VERSION, Seal, Write
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.protocol.replies import RELEASED_SENTENCES
 from fileserver.server.frontends.memcached.replies import with_value
 from fileserver.server.service.queries.streams import DUMPS_MAX
 from tests.support.fake_backend import Client
@@ -80,10 +81,11 @@ def test_deletes_stop_before_their_kept_versions_take_the_last_memory(
     client.backend.refused = refusal
     client.backend.takes_kept_deletes = False
     reply = client.asks(change + b"\r\n")
-    assert Reason.KEPT_MEMORY_FULL.value.encode() in reply if is_refused else reply.startswith(b"OK")
     if is_refused:
+        assert RELEASED_SENTENCES[Reason.KEPT_MEMORY_FULL].encode() in reply
         client.backend.takes_kept_deletes = True
-        assert client.asks(change + b"\r\n").startswith(b"OK")
+        reply = client.asks(change + b"\r\n")
+    assert reply.startswith(b"OK")
 
 
 def test_writes_and_repeated_deletes_pass_while_deletes_are_stopped(client: Client) -> None:
