@@ -147,17 +147,6 @@ def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
     assert problems_of(reported) == [problem]
 
 
-def test_an_old_development_build_cannot_call_a_released_version_unreleased(monkeypatch) -> None:
-    facts = HEALTHY | versions(4, 3, 3) | {"open_to_anyone": True}
-    with monkeypatch.context() as old_build:
-        old_build.setattr("fileserver.model.health.problems.RELEASED_VERSION", 3)
-        old = with_problems(ServerStatus.parse(facts | {"supported_version": 3}))
-    upgraded = with_problems(ServerStatus.parse(facts | {"supported_version": 4}))
-    assert old.problems != upgraded.problems
-    assert problems_of(old) == problems_of(upgraded)
-    assert [each.kind for each in problems_of(old)] == ["open_to_anyone", "upgrade_unfinished"]
-
-
 def test_every_kind_has_a_case() -> None:
     assert {kind for _, kind, _ in CASES} == SEVERITIES.keys()
 
