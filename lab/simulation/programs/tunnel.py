@@ -14,6 +14,7 @@ from fileserver.config import Address
 from fileserver.model.answers import Status
 from fileserver.model.health.status import MemberStatus, ServerStatus
 from fileserver.protocol.replies import encode_answer
+from fileserver.protocol.requests import ASK_FOR_CODES
 from lab.simulation.checks.requests import Violation
 from lab.simulation.cluster.server import SimulatedServer
 from lab.simulation.environment import Environment
@@ -52,7 +53,7 @@ class _ToTwin:
         self._received = b""
 
     async def send(self, data: bytes | memoryview, _seconds: float, /) -> int:
-        if bytes(data) != b"status\r\n":
+        if bytes(data).removeprefix(ASK_FOR_CODES) != b"status\r\n":
             raise Violation(f"a client has sent {bytes(data[:60])!r} to server {self._status.id} of another cluster")
         self._received += cast("bytes", encode_answer(Status(self._status.json)))
         return len(data)

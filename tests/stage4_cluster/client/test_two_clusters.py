@@ -8,6 +8,7 @@ import trio
 
 from fileserver.client import Address, Client, LockLostError, NotAppliedError
 from fileserver.local_cluster.registry import login_path
+from fileserver.protocol.requests import ASK_FOR_CODES
 from tests.support.clusters import RARE_ELECTIONS, ProcessCluster
 from tests.support.mounts import Mounted, require_mounts, until
 from tests.support.programs import invoke, one_line
@@ -41,7 +42,8 @@ class Network:
             relay.lead_to(self.other if to_other else self.servers[each])
 
     def sent_to_members(self):
-        return {line for relay in self.members.values() for line in bytes(relay.sent).splitlines()}
+        lines = (line for relay in self.members.values() for line in bytes(relay.sent).splitlines())
+        return {line.removeprefix(ASK_FOR_CODES) for line in lines}
 
 
 @pytest.fixture(scope="module")
