@@ -177,14 +177,14 @@ def test_a_denied_object_is_denied_as_its_null_version_too(site):
 
 def test_creating_a_bucket_only_confirms_one_in_which_the_key_may_put(site):
     site.files.users.change("anna", write=["b/", "missing/"], read=["c/"])
-    before = site.files.log()[-1]
+    before = site.files.log()[-1].version
     s3 = site.s3(allow("PutObject", "*/in/*"))
     assert error_of(s3.create_bucket, Bucket="b") == "BucketAlreadyOwnedByYou"
     assert error_of(s3.create_bucket, Bucket="b", ObjectLockEnabledForBucket=True) == "AccessDenied"
     assert error_of(s3.create_bucket, Bucket="missing") == error_of(s3.create_bucket, Bucket="c") == "AccessDenied"
     for statement in (allow("GetObject"), allow("PutObject", "c/*")):
         assert error_of(site.s3(statement).create_bucket, Bucket="b") == "AccessDenied"
-    assert site.files.log()[-1] == before
+    assert site.files.log()[-1].version == before
 
 
 def test_copying_tags_needs_the_rights_to_get_and_put_them(site):
@@ -319,12 +319,12 @@ def send_route(site, key, route, folder):
 
 def test_no_route_lets_a_key_out_of_its_folder(site):
     key = site.key(allow("*"))
-    before = site.files.log()[-1]
+    before = site.files.log()[-1].version
     for route in ROUTE_KEYS - {"POST bucket", "PUT bucket"}:  # Forms and CreateBucket have their own tests.
         status, _, body = send_route(site, key, route, "out")
         assert status == (200 if route == "POST bucket delete" else 403), route
         assert b"AccessDenied" in body or route.startswith("HEAD"), route
-    assert site.files.log()[-1] == before
+    assert site.files.log()[-1].version == before
 
 
 @pytest.mark.slow  # Each refusal is delayed.
