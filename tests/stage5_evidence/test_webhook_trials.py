@@ -45,7 +45,7 @@ BUGS = {
         IN_ORDER,
         Trial.kill_receiver,
         "notifier.py",
-        "self._backlog.postpone(event, trio.current_time())",
+        "self._backlog.postpone(event, now)",
         "self._backlog.accept(event)",
     ),
     "permission-is-not-checked": Bug(
