@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
@@ -66,13 +66,15 @@ def _run(command: str, directory: Path, stdout: int | None) -> int:
     unrelated = lock_guard.descendants() if has_proc else {}  # A shell may have started these before this program.
     environment = _environment() | {"PWD": os.path.abspath(directory)}
     arguments = ["/bin/sh", "-c", "--", command]
-    with interruptible(), subprocess.Popen(arguments, cwd=directory, env=environment, stdout=stdout) as shell:
-        try:
+    shell = None
+    with interruptible(), ExitStack() as stack:
+        try:  # On a busy machine, the command may be running before `Popen` returns.
+            shell = stack.enter_context(subprocess.Popen(arguments, cwd=directory, env=environment, stdout=stdout))
             return shell.wait()
         except KeyboardInterrupt:
             if has_proc:  # A shell doesn't forward signals.
                 lock_guard.end_descendants(lock_guard.now() + _CLEANUP_SECONDS, os.getpgrp(), unrelated)
-            else:
+            elif shell is not None:
                 shell.terminate()
             raise
 
