@@ -78,3 +78,11 @@ def test_each_key_changes_the_store_once_an_hour(seed: int) -> None:
         assert [*map(store.lookup, NAMES)] == [*map(model.store.lookup, NAMES)]
         if random.random() < 0.05:
             store = restored(store.snapshot())
+
+
+def test_a_run_of_writes_with_an_invalid_note_is_not_encoded() -> None:
+    writes = [
+        Proposal(commands.write(b"a").commands, KeyedId(b"key%d" % number, 0, b"two words")) for number in range(5)
+    ]
+    with pytest.raises(ValueError, match="idempotency keys that aren't valid"):
+        commands.encode(*writes)

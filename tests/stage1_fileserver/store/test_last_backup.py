@@ -73,6 +73,7 @@ def test_a_backup_user_is_refused_in_a_log_of_release_0_4() -> None:
 def test_the_date_of_a_backup_users_token_survives_a_snapshot() -> None:
     store = store_at(5)
     run(store, SetUser(b"root", b"admin \ntoken c d", exists=False))
-    assert store.users.oldest_backup_token_us() == 0
+    assert (store.users.oldest_backup_token_us(), store.users.has_backup_user) == (0, False)
     run(store, SetUser(b"job", b"backup\ntoken e f", exists=False))
+    assert store.users.has_backup_user
     assert restored(store.snapshot()).users.oldest_backup_token_us() == DATE_US

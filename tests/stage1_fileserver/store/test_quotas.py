@@ -174,3 +174,10 @@ def test_the_state_hash_follows_the_limits_without_going_through_them_each_time(
 def test_the_advice_about_quotas_names_uploads_and_nothing_that_protection_forbids() -> None:
     assert all("unfinished S3 uploads count too" in each.message for each in (OVER_QUOTA, OVER_QUOTA_KEPT))
     assert "purge" not in OVER_QUOTA_KEPT.message
+
+
+@pytest.mark.parametrize(("size_bytes", "files", "fullness"), [(10, 0, 0.6), (0, 4, 0.25), (100, 2, 0.5)])
+def test_the_tighter_limit_says_how_full_a_quota_is(size_bytes: int, files: int, fullness: float) -> None:
+    store = new_store()
+    run(store, quota(b"", size_bytes, files), write(b"a", b"123456"))
+    assert [each.fullness for each in store.quotas] == [fullness]
