@@ -11,6 +11,7 @@ from fileserver.model.access.domain import Domain
 from fileserver.model.access.revocations import RevokedSecrets
 from fileserver.model.access.users import User
 from fileserver.model.keeping.rule_set import RuleSet
+from fileserver.model.keeping.safety_net import NetSetting
 from fileserver.model.quotas import Quota
 from fileserver.model.values import frozen
 
@@ -32,3 +33,4 @@ class ClusterSettings:
     domains: Sequence[Domain] = ()
     revoked: Sequence[RevokedSecrets] = ()
     members_restricted: bool = False
+    net: NetSetting = attrs.field(factory=NetSetting)

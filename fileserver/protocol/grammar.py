@@ -367,6 +367,7 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
 
     Syntax("keep <state> <microseconds> <versions> [<prefix>]", commands.SetRule,
         state=RULE_STATE, age_us=LIMIT_OR_SAME, versions=LIMIT_OR_SAME, name=NAME, defaults={"name": b""}, once=True),
+    Syntax("set-net <microseconds>", commands.SetNet, age_us=PERIOD, once=True),
     Syntax("lifecycle <bucket> <numbytes> [<checksum>]", commands.SetLifecycle,
         name=NAME, content=NUMBYTES, if_checksum=VERSION, content_bytes_max=LIFECYCLE_BYTES_MAX, once=True,
         extension=Extension(commands.ReplaceLifecycle, _names_checksum)),

@@ -11,10 +11,11 @@ import attrs
 from fileserver.model.access.admissions import Admissions
 from fileserver.model.access.domain import Domain
 from fileserver.model.commands import Command, Proposal
+from fileserver.model.content.contents import Content
 from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
-from fileserver.model.keeping.kept import abbreviated
+from fileserver.model.keeping.kept import Instant, abbreviated
 from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
 from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
@@ -32,12 +33,14 @@ from fileserver.store.tables.files.file_table import FileTable
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import Import
+from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.locks import is_unkept_lock
 from fileserver.store.tables.kept.protection import GuardedTime, may_destroy
-from fileserver.store.tables.kept.row import Row
+from fileserver.store.tables.kept.row import KEPT, Row
 from fileserver.store.tables.kept.version_table import VersionTable
 from fileserver.store.tables.lock_table import LockTable
 from fileserver.store.tables.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
+from fileserver.store.tables.net.net import SafetyNet
 from fileserver.store.tables.purges import Purges
 from fileserver.store.tables.staging_table import StagingTable
 from fileserver.store.tables.users import UserTable
@@ -77,6 +80,11 @@ class State:
         init=False,
         repr=False,
     )
+    net: SafetyNet = attrs.field(
+        default=attrs.Factory(lambda self: SafetyNet(self.kept.rules, self.meter), takes_self=True),
+        init=False,
+        repr=False,
+    )
     on_rules_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Called whenever a rule or a permission may have changed, before any client can see that."""
     on_domain_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
@@ -113,6 +121,16 @@ class State:
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
     @property
+    def now(self) -> Instant:
+        """The last version, and the date of the last batch."""
+        return Instant(self.version, self.date_us)
+
+    @property
+    def version_tables(self) -> tuple[VersionTable, VersionTable]:
+        """The kept versions of the retention rules, and those of the safety net."""
+        return self.kept, self.net.rows
+
+    @property
     def served_domains(self) -> tuple[Domain, ...]:
         """The domains, without those whose certificates are missing."""
         return tuple(each for each in self.domains if each.key)
@@ -126,6 +144,27 @@ class State:
     def sealable_bytes(self) -> int:
         """How much loose content of files and kept versions the leader could move into blobs."""
         return self.table.sealable.size_bytes + self.kept.sealable.size_bytes
+
+    def keep(self, change: FileChange) -> None:
+        """Let the retention rules and the safety net keep what a change replaces."""
+        if self.kept.rules.by_prefix:
+            self.kept.record(change)
+        if self.net.age_us:
+            self.net.record(change)
+
+    def table_with(self, name: Name, version: int) -> VersionTable:
+        """Return the net's table if only that has kept a version, and otherwise the table of the retention rules."""
+        in_net = self.net.rows.find(name, version) if self.net.rows.versions else None
+        if in_net is None or not in_net.flags & KEPT:
+            return self.kept
+        ruled = self.kept.find(name, version)
+        return self.net.rows if ruled is None else self.kept
+
+    def note_compacted(self, name: Name, version: int, content: Content, freed_bytes: int) -> None:
+        """Let the rows of a file share its content again, after that was replaced by equal content."""
+        for table in self.version_tables:
+            if table.rows:
+                table.note_compacted(name, version, content, freed_bytes)
 
     def count_changes(self) -> int:
         """Return a counter that rises by one with each change. Unlike the version, it never jumps."""

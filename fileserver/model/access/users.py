@@ -115,6 +115,14 @@ def is_within(name: Name, prefixes: Sequence[Name]) -> bool:
     return at > 0 and name.startswith(prefixes[at - 1])
 
 
+def part_within(prefix: Name, prefixes: tuple[Name, ...]) -> tuple[Name, ...]:
+    """Return the prefixes of the names that begin with ``prefix`` and with one from `without_repetitions`."""
+    if is_within(prefix, prefixes):
+        return (prefix,)
+    start = bisect_left(prefixes, prefix)
+    return prefixes[start : bisect_right(prefixes, prefix, start, key=lambda each: each[: len(prefix)])]
+
+
 class Rights(NamedTuple):
     """What a client may do: the prefixes for each level, from `without_repetitions`."""
 
@@ -141,10 +149,7 @@ class Rights(NamedTuple):
 
     def readable(self, prefix: Name) -> tuple[Name, ...]:
         """Return the prefixes of the names that begin with ``prefix`` and may be read. No name has two of them."""
-        if is_within(prefix, self.read):
-            return (prefix,)
-        start = bisect_left(self.read, prefix)
-        return self.read[start : bisect_right(self.read, prefix, start, key=lambda each: each[: len(prefix)])]
+        return part_within(prefix, self.read)
 
     def cover(self, permissions: Sequence[Permission]) -> bool:
         """Return whether these may be given to somebody, or taken away."""

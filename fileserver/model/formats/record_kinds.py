@@ -20,6 +20,7 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.keeping.rule_set import RuleSet
+from fileserver.model.keeping.safety_net import NetSetting
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import UnknownField, from_json, to_json
@@ -75,6 +76,7 @@ KINDS: Final[dict[str, type]] = {
     "standby": ProgressRecord,
     "copy": CopyRecord,
     "domain": Domain,
+    "net": NetSetting,
 }
 _WORDS: Final = {kind: word.encode() for word, kind in KINDS.items()}
 

@@ -43,8 +43,9 @@ from fileserver.model.formats.record_kinds import (
     rule_set_among,
 )
 from fileserver.model.formats.released import settings_text
-from fileserver.model.keeping.kept import KeepRule
+from fileserver.model.keeping.kept import AGE_US_MAX, KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
+from fileserver.model.keeping.safety_net import NetSetting
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import NAMED_FIELDS_SINCE, SEVERAL_DOMAINS_SINCE, SUPPORTED_VERSION
@@ -73,6 +74,8 @@ def settings_records(settings: ClusterSettings) -> Iterator[object]:
     yield from settings.domains
     if settings.members_restricted:
         yield RESTRICTION
+    if settings.net != NetSetting():
+        yield settings.net
 
 
 def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> ClusterSettings:
@@ -101,6 +104,7 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
         domains=domains,
         revoked=revoked,
         members_restricted=members_restricted,
+        net=next((record for record in records if isinstance(record, NetSetting)), NetSetting()),
     )
 
 
@@ -136,6 +140,8 @@ def _is_importable(record: object) -> bool:
             return _is_importable_user(record)
         case RevokedSecrets(name, hashes):
             return len(name) <= USER_BYTES_MAX and 0 < len(hashes) <= HASHES_MAX and all(map(is_salted_hash, hashes))
+        case NetSetting(age_us):
+            return 0 <= age_us <= AGE_US_MAX
         case Quota():
             is_in_range = max(record.bytes_max, record.files_max) <= MAX_EXPTIME_SECONDS
             return is_in_range and len(record.prefix) <= QUOTA_PREFIX_BYTES_MAX and not _has_separator(record.prefix)

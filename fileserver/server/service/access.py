@@ -93,6 +93,8 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
         case commands.SetRule():
             details["state"] = RuleState(command.state).name.lower().encode()
             details["limits"] = b"%d %d" % (command.age_us, command.versions)
+        case commands.SetNet():
+            details["age"] = b"%d" % command.age_us
         case commands.SetLifecycle() | commands.SetBucket():
             details["settings"] = content
         case _:

@@ -113,4 +113,4 @@ def compact(command: Compact, state: State) -> None:
     state.table.set_layout(name, new)
     freed_bytes = end - start + old.freed_by(new)
     state.history.share_content(name, new.content, freed_bytes)
-    state.kept.note_compacted(name, file.version, new.content, freed_bytes)
+    state.note_compacted(name, file.version, new.content, freed_bytes)

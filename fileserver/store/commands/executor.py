@@ -44,6 +44,7 @@ from fileserver.model.commands import (
     RevertAll,
     SetAttributes,
     Staged,
+    TrimNet,
     Truncate,
 )
 from fileserver.model.content.contents import Content, pieces_of, size_of, slice_of
@@ -76,8 +77,8 @@ _COPYING: Final = frozenset(
     (Append, Extend, Prepend, Patch, Truncate, SetAttributes, Copy, CopyVersion, CopyPart, RenameAll, Revert, RevertAll)
 )
 """The commands that can take much more memory than their requests."""
-_NEVER_POSTPONED: Final = (Fetch, RemoveDue, RemoveDueVersions)
-"""One request of memcached fetches several files at one instant. The pruner limits its own batches."""
+_NEVER_POSTPONED: Final = (Fetch, RemoveDue, RemoveDueVersions, TrimNet)
+"""One request of memcached fetches several files at one instant. The leader limits its own batches."""
 
 
 def execute_batch(

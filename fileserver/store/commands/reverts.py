@@ -29,12 +29,15 @@ from fileserver.store.tables.kept.row import Row
 
 
 def revert_file(command: commands.Revert, changes: Changes) -> int:
-    """Bring back a current or kept version of one file."""
+    """Bring back a version of one file that is current, kept or in the safety net."""
     name = command.name
     changes.open(name)  # A missing permission takes precedence over a missing version.
     chosen = changes.read_version(name, command.version)
     if chosen is None:
-        raise Refused(NOT_FOUND)
+        chosen = changes.read_from_net(name, command.version)
+        if chosen is None:
+            raise Refused(NOT_FOUND)
+        changes.state_as(Role.USER).net.undo_steps += 1
     _refuse_locks(name, chosen, changes)
     return changes.revert(name, chosen, _deadline_us(name, chosen, changes)).version
 
@@ -127,15 +130,16 @@ def own_deadline_us(name: Name, chosen: File, changes: Changes, at: int | None) 
     state = changes.state_as(Role.USER)
     if at is not None and _was_permanent(name, chosen, at, state):
         return 0
-    row = state.kept.find(name, chosen.version)
+    table = state.table_with(name, chosen.version)
+    row = table.find(name, chosen.version)
     if row is None or not row.until:  # The version was current until this proposal.
         return chosen.deadline_us
-    return changes.deadline_us(state.kept.exptime_of(row))
+    return changes.deadline_us(table.exptime_of(row))
 
 
 def ttl_at_end_of(name: Name, file: File, state: State) -> int:
     """Return the TTL that a version has recorded, or will once this proposal has replaced it."""
-    row = state.kept.find(name, file.version)
+    row = state.table_with(name, file.version).find(name, file.version)
     if row is not None and row.until:
         return row.ttl_seconds
     return file.exptime(state.clock_us) if file.deadline_us else FOREVER

@@ -170,5 +170,4 @@ def _replace(state: State, name: Name, holder: File | Row, content: Content) -> 
         state.table.set_layout(name, Layout.of(content))
     state.history.share_content(name, content)
     state.history.share_version(holder, content)
-    if state.kept.rows:
-        state.kept.note_compacted(name, holder.version, content, 0)
+    state.note_compacted(name, holder.version, content, 0)

@@ -34,7 +34,7 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
     settings += "".join(f" {fingerprint_of(domain):x}" for domain in state.domains)
     users_digest = state.users.digest + state.users.revoked.digest
     summary = f"{state.version} {state.clock_us} {table.digest:x} {users_digest:x} {settings}"
-    summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
+    summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}{state.net.summary()}"
     files = table.view((b"",), b"")
     dumped = partial(dumped_row, clock_us=state.clock_us, dump_format=state.cluster_version)
     return CheckpointState(name, summary.encode() + rules, files, DumpView(state.kept.index, dumped), _details_of)

@@ -282,7 +282,7 @@ class HistoryRestore:
         self._history = state.history
         self._table = state.table
         self._reader = reader
-        self._kept = state.kept
+        self._table_with = state.table_with
         head = _Head(*fields)
         self._head = head
         self._lineages = 0
@@ -407,7 +407,8 @@ class HistoryRestore:
 
     def _shared(self, name: Name, version: int, content: Content | None) -> Content | None:
         """Return the equal content of the kept version or the renamed file that a write has become, if any."""
-        holder = self._kept.find(name, version) or self._unpacked_file(self._table.name_of(version) or name)
+        row = self._table_with(name, version).find(name, version)
+        holder = row or self._unpacked_file(self._table.name_of(version) or name)
         return holder.content if holder and holder.content == content else content
 
     def _read_replaced(self, fields: Sequence[Any]) -> None:

@@ -14,6 +14,7 @@ from fileserver.store.invariants.content import check_blobs
 from fileserver.store.invariants.files import check_files
 from fileserver.store.invariants.history import check_history
 from fileserver.store.invariants.kept import check_kept
+from fileserver.store.invariants.net import check_net
 from fileserver.store.invariants.quotas import check_quotas
 from fileserver.store.invariants.violation import require_equal
 from fileserver.store.state import State
@@ -25,6 +26,7 @@ def check_invariants(state: State) -> None:
     require_equal("the history's next version", state.history.next_version, state.version + 1)
     check_history(state.history)
     check_kept(state.kept)
+    check_net(state)
     small_tables.check_uploads(state.multipart)
     small_tables.check_stagings(state.stagings)
     small_tables.check_locks(state.locks)

@@ -36,8 +36,9 @@ def check_blobs(state: State) -> None:
 def _all_contents(state: State) -> Iterator[Content]:
     for stored in state.table.files.unpacked.by_name.values():
         yield as_file(stored).content
-    for row in state.kept.index.all_rows():
-        yield row.content
+    for table in state.version_tables:
+        for row in table.index.all_rows():
+            yield row.content
     for upload in state.multipart.copy_unsorted():
         for part in upload.parts.values():
             yield part.content

@@ -232,10 +232,20 @@ class Past:
             return self._state.kept.file_of(row) if with_content else row.file()
         return current if current is not None and current.version == row.version else None
 
+    def version_in_net(self, name: Name, version: int, *, with_content: bool = True) -> File | None:
+        """Return a version that the safety net has kept. Only those who may write the file may see it."""
+        table = self._state.net.rows
+        row = table.find(name, version)
+        if row is None or not row.flags & KEPT:
+            return None
+        return table.file_of(row) if with_content else row.file()
+
     def range_of(self, name: Name, file: File, start: int, end: int) -> Content:
         """Return some bytes of any version. A kept version may have been looked up without its content."""
-        if not file.content and (row := self._state.kept.find(name, file.version)):
-            return self._state.kept.range_of(row, start, min(end, file.size))
+        if not file.content:
+            table = self._state.table_with(name, file.version)
+            if row := table.find(name, file.version):
+                return table.range_of(row, start, min(end, file.size))
         return self._state.table.slice(name, file.content, start, end)
 
 

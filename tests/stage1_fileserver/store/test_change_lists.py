@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from fileserver.model.access.users import Author
+from fileserver.model.access.users import ALL_RIGHTS, Author, Rights
 from fileserver.model.commands import MarkDeleted, Purge, Write
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import BEGINNING
@@ -60,7 +60,7 @@ def source(request):
 
 
 def lister_for(store, query, readable=(b"",)):
-    return Lister(store, query, (query.name,), readable, (store.clock_us, store.date_us))
+    return Lister(store, query, (query.name,), Rights(readable, readable, ()), (store.clock_us, store.date_us))
 
 
 def listing(store, since=1, name=b"s/", readable=(b"",), **options):
@@ -114,7 +114,7 @@ def test_a_list_and_an_undo_select_the_same_changes(has_rule, event, seed, monke
         options |= rng.choice(({"since": first.version}, {"since": first.date_us, "since_is_date": True}))
         options |= rng.choice(({}, {"until": last.version}, {"until": last.date_us, "until_is_date": True}))
         changes, known_since = listing(store, **options)
-        planner = Planner(store, ListChanges(**options).selection, (options["name"],), (b"",))
+        planner = Planner(store, ListChanges(**options).selection, (options["name"],), ALL_RIGHTS)
         reversals = [*filter(None, planner.plan())]
         is_unknown = planner.scope.unknown_prefixes or any(each.verdict is UndoVerdict.UNKNOWN for each in reversals)
         assert [each.version for each in changes] == sorted({each.version for each in changes})

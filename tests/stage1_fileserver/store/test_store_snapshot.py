@@ -24,6 +24,7 @@ from fileserver.store.formats.snapshot_chunks import (
     HEADER,
     HISTORY,
     IN_PIECES,
+    NET,
     PIECES,
     QUOTAS,
     REPLACED,
@@ -134,7 +135,7 @@ def test_a_deleted_file_to_which_nothing_was_appended() -> None:
 
 def test_an_empty_store() -> None:
     chunks = list(new_store().snapshot())
-    assert [cbor2.loads(chunk)[0] for chunk in chunks] == [HEADER, BLOBS, HISTORY, END]
+    assert [cbor2.loads(chunk)[0] for chunk in chunks] == [HEADER, BLOBS, NET, HISTORY, END]
     assert restored(chunks).state_hash() == new_store().state_hash()
 
 

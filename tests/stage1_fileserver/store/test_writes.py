@@ -108,7 +108,7 @@ def test_the_shortcut_keeps_owners() -> None:
 
 
 def compare(cluster_version: int, has_users: bool, steps: list) -> None:
-    fast, general = new_store(cluster_version=cluster_version), new_store(cluster_version=cluster_version)
+    fast, general = (new_store(cluster_version=cluster_version, has_net=True) for _ in range(2))
     numbers: dict[tuple[bytes, bytes], int] = {}
     for others, writes, seconds, keeps_access in steps:
         for store in (fast, general):

@@ -82,6 +82,7 @@ from fileserver.model.commands import (
     SetLegalHold,
     SetLifecycle,
     SetLocks,
+    SetNet,
     SetObjectLock,
     SetRetention,
     SetRule,
@@ -91,6 +92,7 @@ from fileserver.model.commands import (
     StageBlob,
     TouchVersion,
     TrackChanges,
+    TrimNet,
     Truncate,
     Unlock,
     Unseal,
@@ -246,6 +248,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     ),
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (_KEEP, *[write(b"a")] * 2, *map(propose, (SetRule(b"", 1, 0, 1), RemoveDueVersions(b"a 1\na 5\n")))),
+    (write(b"a"), *map(propose, (TrimNet(9, b"a 1\na 5\n"), SetNet(5), SetNet(0)))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
     (*[propose(ReplaceLifecycle(b"d/", b'{"id":"x","days":1}', 0))] * 2,),
     (
@@ -303,7 +306,7 @@ def run_commands(data: bytes) -> Hashable:
     proposals = decoded(data)
     again = decoded(encode(*proposals))
     assert [each.commands for each in again] == [each.commands for each in proposals]
-    one, two = new_store(), new_store()
+    one, two = new_store(has_net=True), new_store(has_net=True)
     for each in (one, two):
         each.apply(SECOND_US, 1, BytesIO(_PREPARATION))
     version = one.version
@@ -352,7 +355,7 @@ COMMANDS = Target(
 
 def run_entries(data: bytes) -> Hashable:
     """Apply several entries, encoded with :func:`join_parts`, to a replica that already has a session."""
-    store = new_store()
+    store = new_store(has_net=True)
     state = Replica(StoreMachine(store))
     state.apply(1, entries.encode_open_session(SECOND_US, 1, 5))
     outcomes = []

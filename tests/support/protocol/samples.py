@@ -107,6 +107,7 @@ WITH_UPLOAD = {
 
 WITH_RULES = {
     b"keep": b"keep 1 0 0 conf/b/",
+    b"set-net": b"set-net 86400000000",
     b"lifecycle": b"lifecycle conf/ 0\r\n\r\n",
     b"bucket": b"bucket conf/",
     b"set-bucket": b"set-bucket conf/ * 0\r\n\r\n",

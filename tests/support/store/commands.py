@@ -39,6 +39,7 @@ from fileserver.model.commands import (
 from fileserver.model.content.contents import Content, bytes_of, size_of
 from fileserver.model.files import PackedOrigin, with_flags
 from fileserver.model.formats.settings import settings_lines
+from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -57,8 +58,8 @@ WITH_ORIGINS = 1
 """The dump format of releases 0.5.0 to 0.8.0."""
 
 
-def new_store(history: History | None = None, cluster_version: int = SUPPORTED_VERSION) -> Store:
-    store = Store(history or History(), Sealer(BLOBS))
+def new_store(history: History | None = None, cluster_version: int = SUPPORTED_VERSION, *, has_net=False) -> Store:
+    store = Store(history or History(), Sealer(BLOBS), first_net_age_us=7 * DAY_US if has_net else 0)
     store.upgrade(cluster_version)
     return store
 

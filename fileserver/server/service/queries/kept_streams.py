@@ -71,20 +71,23 @@ class KeptStreams:
     _prefixes: tuple[Name, ...]
     """What the client may read of what it has asked for."""
 
-    def versions(self, query: ListVersions) -> Pages:
+    def versions(self, query: ListVersions, rights: Rights) -> Pages:
         """List the versions of one file."""
-        versions = readable_versions(self._store, query.name, query.before)
+        versions = readable_versions(
+            self._store, query.name, query.before, with_net=query.name.startswith(rights.write)
+        )
         count = yield from self._pages(versions, query.limit, with_fates=True)
         is_first_page = query.before == VERSION_MAX
         if is_first_page and not count and query.limit != 0:
             return NOT_FOUND
         return None
 
-    def all_versions(self, query: ListAllVersions) -> Pages:
+    def all_versions(self, query: ListAllVersions, rights: Rights) -> Pages:
         """List the versions of many files."""
         # A page without a start repeats its prefix there, which as a path may come after some of its files.
         is_whole = query.start == query.prefix and query.before == VERSION_MAX
-        with closing(all_versions(self._store, self._prefixes, query, b"" if is_whole else query.start)) as versions:
+        start = b"" if is_whole else query.start
+        with closing(all_versions(self._store, self._prefixes, query, start, rights.write)) as versions:
             yield from self._pages(versions, query.limit, with_fates=query.only_deleted)
         return None
 
@@ -214,7 +217,7 @@ class KeptStreams:
         begins_next = query.since == self._store.version + 1
         if not query.since_is_date and not begins_next and (error := past.nonexistent(query.since)):
             return error
-        planner = Planner(self._store, query, self._prefixes, rights.read)
+        planner = Planner(self._store, query, self._prefixes, rights)
         steps = planner.plan()
         while some := self._scheduler.take(steps, _STEPS):
             self._charge(len(some))
@@ -224,7 +227,7 @@ class KeptStreams:
 
     def changes(self, query: ListChanges, rights: Rights) -> Pages:
         """List the changes in a period."""
-        lister = Lister(self._store, query, self._prefixes, rights.read, (self._clock_us, self._date_us))
+        lister = Lister(self._store, query, self._prefixes, rights, (self._clock_us, self._date_us))
         steps = lister.changes()
         while some := self._scheduler.take(steps, _CHANGES):
             self._account.cost += len(some) * _CHANGE_COST

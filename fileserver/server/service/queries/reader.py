@@ -181,7 +181,7 @@ class Reader:
             if file is not None:
                 file = store.buckets.public_view(name, file)
         if version is not None and (file is None or file.version != version):
-            return self.read_past(name, version, with_content=with_content)
+            return self.read_past(caller, name, version, with_content=with_content)
         if file is None:
             return NOT_FOUND
         if not file.deadline_us:
@@ -303,8 +303,8 @@ class Reader:
 
     # Earlier versions
 
-    def read_past(self, name: Name, version: int | At, *, with_content: bool) -> Contents | Error:
-        """Return a version that isn't current. The caller has checked the permission."""
+    def read_past(self, caller: Caller, name: Name, version: int | At, *, with_content: bool) -> Contents | Error:
+        """Return a version that isn't current. The permission to read must have been checked."""
         if isinstance(version, At):
             if error := self._past.nonexistent(version.version):
                 return error
@@ -312,7 +312,10 @@ class Reader:
             if isinstance(found, File):
                 return Contents(found, self._backend.clock_us())
             return found or NOT_FOUND
-        if file := self._past.version(name, version, with_content=with_content):
+        file = self._past.version(name, version, with_content=with_content)
+        if file is None and name.startswith(self._access.rights(caller).write):
+            file = self._past.version_in_net(name, version, with_content=with_content)
+        if file is not None:
             return Contents(file, self._backend.clock_us())
         is_purged = self._store.is_purged(name, version)
         if not is_purged and (file := search.replaced_file(self._store.history, name, version)):

@@ -50,7 +50,7 @@ def find_earlier(state: State, name: Name, step: FileStep) -> Earlier | None:
     version = step.before
     if version in (0, LOST_VERSION):
         return None
-    row = state.kept.find(name, version)
+    row = state.table_with(name, version).find(name, version)
     if row is not None and row.flags & KEPT:
         return Earlier(row.file(), row)
     history = state.history
@@ -92,7 +92,8 @@ def access_changes(state: State, name: Name, earlier: Earlier, current: File) ->
 
 
 def _content_of(state: State, version: Earlier) -> Content:
-    return version.file.content if version.row is None else state.kept.file_of(version.row).content
+    row = version.row
+    return version.file.content if row is None else state.table_with(row.name, row.id).file_of(row).content
 
 
 def _restorable(attributes: Attributes) -> Attributes:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from enum import Enum, auto
+from operator import attrgetter
 
 from fileserver.model.attributes.metadata_table import Origin
-from fileserver.model.files import File, Name, remaining_seconds
+from fileserver.model.files import Attributes, File, Name, remaining_seconds
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.ttls import lifetime_of
@@ -26,6 +27,7 @@ from fileserver.store.queries.undo.from_rows import has_gap_after
 from fileserver.store.queries.undo.period import Period
 from fileserver.store.queries.undo.timeline import DETOURS_MAX, Timeline
 from fileserver.store.state import State
+from fileserver.store.tables.kept.row import TOMBSTONE
 
 
 class _Deadline(Enum):
@@ -137,7 +139,7 @@ def _bringing_back(
         return reversal._replace(may_gain_expiry=may_have_been_permanent)
     if earlier.row is None:
         return reversal._replace(may_lose_expiry=may_have_had_deadline)
-    if had_deadline is _Deadline.UNKNOWN and not state.kept.exptime_of(earlier.row):
+    if had_deadline is _Deadline.UNKNOWN and not state.table_with(name, earlier.row.id).exptime_of(earlier.row):
         return reversal._replace(may_lose_expiry=True)
     if had_deadline is _Deadline.UNKNOWN:
         return reversal._replace(may_gain_expiry=True)
@@ -197,9 +199,16 @@ def _stays_expired(state: State, name: Name, earlier: Earlier, timeline: Timelin
     """Return whether the earlier version has expired, or would have by now, through a deadline that it already had."""
     if earlier.row is not None:
         is_permanent = had_deadline is _Deadline.NO or earlier.row.ttl_seconds == FOREVER
-        return not is_permanent and EXPIRED_MARK in state.kept.removal_after(name, earlier.file.version)
+        return not is_permanent and EXPIRED_MARK in _removal_after(state, name, earlier.file.version)
     removal = timeline.removal
     return removal is not None and removal.is_expiry and (removal is timeline.first or had_deadline is _Deadline.YES)
+
+
+def _removal_after(state: State, name: Name, version: int) -> Attributes:
+    """Return the attributes of a file's first tombstone after a version, whether a rule or the safety net has it."""
+    tombstones = filter(None, (table.index.next_of(name, version, TOMBSTONE) for table in state.version_tables))
+    first = min(tombstones, key=attrgetter("id"), default=None)
+    return () if first is None else first.attributes
 
 
 # Renames
@@ -222,9 +231,11 @@ def _name_if_created_by_changes(state: State, file: File, period: Period) -> Nam
     if history.limit_bytes and file.identity >= history.first_version:
         event = history.change(file.identity)
         return event.name if period.includes(instant_of(history, event), event.client) else None
-    for _, name in state.kept.former_names.renamed.by_identity.get(file.identity, ())[:1]:
-        row = state.kept.find(name, file.identity)
-        return name if row is not None and period.includes(row.began, row.client) else None
+    for table in state.version_tables:
+        for _, name in table.former_names.renamed.by_identity.get(file.identity, ())[:1]:
+            row = table.find(name, file.identity)
+            if row is not None and period.includes(row.began, row.client):
+                return name
     return None
 
 

@@ -39,6 +39,8 @@ class FileChange:
     """Whether a lock is removed that took the place of a kept version. It has no row, so `old` is None."""
     restores: int = 0
     """The earlier version of this name whose content the new one shares, if any."""
+    is_renamed_in_net: bool = False
+    """Like `is_renamed`, but for the safety net."""
 
     def kept_bytes(self) -> int:
         """Return what keeping the old version is charged."""

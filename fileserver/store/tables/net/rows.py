@@ -1,0 +1,95 @@
+"""The rows of the safety net, and the space that they take."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import attrs
+
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.contents import Content
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import FOREVER, KeepRule, RuleState
+from fileserver.model.keeping.safety_net import NetSize
+from fileserver.store.tables.kept.file_change import FileChange
+from fileserver.store.tables.kept.leaf import CONTENT, OTHERS_WIDTH, Leaf
+from fileserver.store.tables.kept.row import BARE, CURRENT, KEPT, NULL, Row, as_row
+from fileserver.store.tables.kept.version_table import VersionTable
+from fileserver.store.tables.net.creations import Creations
+
+UNRECORDED_START: Final = NULL
+UNRECORDED_END: Final = BARE
+"""The net has skipped the change that began a row, or ended it. These flags are free, since S3 and quotas need none."""
+KEEP_ALL: Final = KeepRule(b"", RuleState.KEEPING)
+_ROW_BYTES: Final = 200
+_BLOB_BYTES: Final = 700
+"""The approximate memory of a row with its attributes, and of a blob's object."""
+_BLOCK_BYTES: Final = 4096
+_CREATED: Final = Row(b"", CURRENT, 0, 0, 0, 0, ttl_seconds=FOREVER)
+"""Any TTL says that all touches since the write are on record. A row gets the real one when it ends."""
+_BEFORE_CLIENT: Final = _CREATED[Row._fields.index("until") : Row._fields.index("client")]
+_AFTER_CLIENT: Final = _CREATED[Row._fields.index("client") + 1 :]
+
+
+def size_of_content(content: Content, charged_bytes: int) -> tuple[int, int, int]:
+    """Return the `NetSize` of a kept version's content. What it shares with a later row or a new name is free."""
+    if type(content) is bytes or not charged_bytes:
+        return charged_bytes, 0, 0
+    blobs = 1 + (charged_bytes - 1) // BLOB_BYTES_MAX
+    return blobs * _BLOB_BYTES, charged_bytes + blobs * _BLOCK_BYTES, blobs
+
+
+def sizes_in(leaf: Leaf, resource: int) -> list[int]:
+    """Return one field of the `NetSize` of each row."""
+    rows = zip(leaf.flags, leaf.contents, leaf.column("charged_bytes"), strict=True)
+    sizes = [size_of_content(content, charged)[resource] if flags & KEPT else 0 for flags, content, charged in rows]
+    if NetSize._fields[resource] != "memory_bytes":
+        return sizes
+    return [size + _ROW_BYTES + len(name) for size, name in zip(sizes, leaf.names, strict=True)]
+
+
+@attrs.define(eq=False, repr=False)
+class NetRows(VersionTable):
+    """A table of kept versions without rules or quotas, in which a creation needs no row."""
+
+    creations: Creations = attrs.field(factory=Creations, init=False)
+    _content_size: tuple[int, int, int] = attrs.field(default=(0, 0, 0), init=False)
+
+    @property
+    def size(self) -> NetSize:
+        """What all rows take."""
+        memory_bytes, disk_bytes, inodes = self._content_size
+        return NetSize(memory_bytes + _ROW_BYTES * self.rows + self.name_bytes, disk_bytes, inodes)
+
+    def add(self, change: FileChange) -> None:
+        """Keep what a change replaces, and add the row of the change."""
+        self._add_change(KEEP_ALL, change)
+
+    def add_last(self, change: FileChange) -> None:
+        """Keep what a change replaces, with all of its content, and leave the new version without a row."""
+        # That is also what happens to a file that a lock replaces.
+        ending = attrs.evolve(change, new=None, writes_lock=True, is_append=False, delta=None, only_times=False)
+        self._add_change(KEEP_ALL, ending)
+
+    def begin_skipping(self, change: FileChange) -> None:
+        """Do what `add_last` does, and note that no other table has the change either."""
+        self.add_last(change)
+        last = self.index.last_of(change.name)
+        assert last is not None, "the change has ended a row"
+        self.put(last._replace(flags=last.flags | UNRECORDED_END))
+
+    def missing_row(self, name: Name, file: File) -> Row:
+        """Return the row that a current file lacks, because it is new or the net has skipped its last change."""
+        version = file.version
+        date_us = max(file.modified_us, file.renamed_us)
+        creation = self.creations.find(version)
+        if creation is None:
+            return Row(name, CURRENT | UNRECORDED_START, version, version, version, date_us)
+        since, author = creation
+        return as_row((name, CURRENT, version, version, since, date_us, *_BEFORE_CLIENT, author, *_AFTER_CLIENT))
+
+    def _count_kept(self, leaf: Leaf, at: int, charged_bytes: int, sign: int) -> None:
+        super()._count_kept(leaf, at, charged_bytes, sign)
+        memory_bytes, disk_bytes, inodes = size_of_content(leaf.others[at * OTHERS_WIDTH + CONTENT], charged_bytes)
+        total = self._content_size
+        self._content_size = total[0] + sign * memory_bytes, total[1] + sign * disk_bytes, total[2] + sign * inodes
