@@ -187,6 +187,16 @@ class BlobWriter:
         self._unused.push(blob_id)
         self._work.notify_all()
 
+    @property
+    def garbage_files(self) -> int:
+        """How many files are about to be removed."""
+        return len(self._garbage)
+
+    @property
+    def garbage_bytes(self) -> int:
+        """The size of the `garbage_files`."""
+        return sum([blob_id.size for blob_id in self._garbage])
+
     def notice_freed(self) -> None:
         """Release some of the blobs that have been freed, and leave the others to the task."""
         self._table.forget_freed(_FREED_AT_ONCE)

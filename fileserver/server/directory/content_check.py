@@ -59,8 +59,8 @@ def _contents(store: Store) -> Iterator[tuple[bytes, str, Content]]:
     while files := view.next_slice(_FILES_AT_ONCE):
         for name, file in files:
             yield name, "", file.content
-    for row in store.kept.index.all_rows():
-        if row.flags & KEPT:
+    for table in store.version_tables:
+        for row in table.index.rows_with(b"", KEPT):
             yield row.name, f" (kept version {row.version})", row.content
     for upload in store.multipart.copy():
         for part in upload.parts.values():

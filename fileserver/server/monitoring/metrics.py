@@ -192,6 +192,7 @@ class Metrics(Collector):
         snapshot = self._storage.snapshots.latest
         memory = self._backend.memory
         disk = self._backend.disk
+        net = self._backend.store.net.rows
         for name, what, amount in (
             ("quintet_log_bytes", "The size of the log on disk.", self._storage.log_bytes),
             ("quintet_snapshot_bytes", "The size of the newest snapshot.", snapshot.size_bytes if snapshot else 0),
@@ -201,6 +202,8 @@ class Metrics(Collector):
             ("quintet_disk_size_bytes", "The size of that disk.", disk.size_bytes),
             ("quintet_disk_free_inodes", "How many more files fit on that disk.", disk.free_inodes),
             ("quintet_disk_inodes", "How many files fit on that disk in total.", disk.inodes),
+            ("quintet_safety_net_versions", "The versions that the safety net holds.", net.versions),
+            ("quintet_safety_net_bytes", "The size of their content.", net.charged_bytes),
         ):
             if amount is not None:
                 yield _gauge(name, what, amount)

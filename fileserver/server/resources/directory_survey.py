@@ -86,8 +86,9 @@ def _contents(store: Store) -> Iterator[tuple[str, Sequence[Content]]]:
     """Yield all content outside the history and the packed files, in groups that later changes don't affect."""
     for number in range(SHARDS):  # An iterator would keep all shards alive.
         yield "files", [*map(_content_in, store.table.files.shards[number].values())]
-    for leaf in store.kept.index.copy().leaves_with(b""):
-        yield "kept", leaf.contents
+    for table in store.version_tables:
+        for leaf in table.index.copy().leaves_with(b""):
+            yield "kept", leaf.contents
     for upload in store.multipart.copy_unsorted():
         yield "uploads", [part.content for part in upload.parts.values()]
     yield "uploads", [staged.pieces for staged in store.stagings.staged()]

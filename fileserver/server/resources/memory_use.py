@@ -64,7 +64,10 @@ def memory_use(
 
 
 def resident_bytes(store: Store, *, has_disk: bool) -> int:
-    """Estimate the memory that files, kept versions, multipart uploads and clients take, apart from blobs on disk."""
+    """Estimate the memory that files, kept versions, multipart uploads and clients take, apart from blobs on disk.
+
+    The safety net doesn't count, because it yields.
+    """
     multipart = store.multipart
     files = store.table.files
     overhead_bytes = (len(files.unpacked.names) + multipart.entries) * FILE_BYTES + files.packed.memory_bytes
@@ -72,7 +75,7 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     overhead_bytes += store.clients.estimate_bytes(store.clock_us)
     if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes
-    overhead_bytes += (store.sealer.table.objects - _kept_blobs(store)) * BLOB_BYTES
+    overhead_bytes += max(store.sealer.table.objects - _kept_blobs(store) - store.net.rows.ropes, 0) * BLOB_BYTES
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
     # Further parts of medium size are in blobs.
     small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)

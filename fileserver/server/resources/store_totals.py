@@ -29,6 +29,8 @@ def read_totals(store: Store, writer: BlobWriter, headroom: Headroom, sealing_be
     history = store.history
     metadata_bytes = table.metadata_bytes + RECORD_BYTES * store.files
     kept_bytes = kept.resident_bytes + kept.name_bytes + RECORD_BYTES * kept.rows
+    net = store.net.rows
+    kept_bytes += net.resident_bytes + net.name_bytes + RECORD_BYTES * (net.rows + len(net.creations.ends))
     other_bytes = CLIENT_BYTES * len(store.clients) + store.copies.names_bytes
     small_blobs = headroom.blobs_in_flight_max
     # Files take whole blocks, which can be several times the size of a small blob.
