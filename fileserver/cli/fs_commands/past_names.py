@@ -8,11 +8,10 @@ from typing import Final
 
 from fileserver.cli.fs_commands.spelling import exists_now, find_name, is_folder, with_slash
 from fileserver.client import Client, DeniedError
-from fileserver.client.history.all_versions import has_earlier_versions
+from fileserver.client.history.all_versions import first_deleted, has_earlier_versions, has_versions
 from fileserver.client.history.log import newest_events
-from fileserver.client.session import run, versions_in
+from fileserver.client.session import run
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions
 
 _SEARCHED_CHANGES_MAX: Final = 2000
 _SEARCHED_NAMES_MAX: Final = 100
@@ -36,8 +35,7 @@ def was_folder(client: Client, name: bytes) -> bool:
     prefix = with_slash(name)
     if not is_too_long(prefix):
         with suppress(DeniedError):
-            query = ListAllVersions(1, prefix=prefix)
-            if is_folder(client, name) or versions_in(run(client.session.call(query))):
+            if is_folder(client, name) or has_versions(client.session, prefix) or first_deleted(client.session, prefix):
                 return True
             changes = run(newest_events(client.session, prefix, _SEARCHED_CHANGES_MAX))
             names = dict.fromkeys(change.name for change in changes)

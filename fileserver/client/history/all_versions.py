@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import chain, islice, takewhile
+from itertools import chain, takewhile
 from typing import Final
 
 from fileserver.client.errors import DeniedError, NoSuchFileError
@@ -58,17 +58,20 @@ def deleted_files(session: Session, name: Name) -> Iterator[Version] | None:
     kept of one. Raises ClientError.
     """
     prefix = name and name.removesuffix(b"/") + b"/"
-    if not name or has_versions(session, prefix):
+    if not name or has_versions(session, prefix) or first_deleted(session, prefix):
         found = _paged(session, ListAllVersions(PAGE_VERSIONS, only_deleted=True, prefix=prefix))
         return (each for each in found if not (each.is_moved or each.name.endswith(b"/")))
-    versions = file_versions(session, name)
-    newest = next(versions, None)
-    if newest is None:
+    first = first_deleted(session, name)
+    if first is not None and first.name == name:
+        return iter([] if first.is_moved else [first])
+    return None if next(file_versions(session, name), None) is None else iter(())
+
+
+def first_deleted(session: Session, prefix: Name) -> Version | None:
+    """Return the last version of the first deleted file with a prefix, whether a rule or the safety net has it."""
+    if is_too_long(prefix):
         return None
-    if newest.kind is VersionKind.CURRENT:
-        return iter(())
-    last_kept = islice((each for each in chain([newest], versions) if each.kind is VersionKind.KEPT), 1)
-    return (each for each in last_kept if not each.is_moved)
+    return next(iter(versions_in(run(session.call(ListAllVersions(1, only_deleted=True, prefix=prefix))))), None)
 
 
 def has_versions(session: Session, prefix: Name) -> bool:

@@ -16,7 +16,7 @@ from fileserver.client.session import status_in
 from fileserver.model.answers import FoundInstant
 from fileserver.model.commands import SetRule
 from fileserver.model.files import Name, date_of
-from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
+from fileserver.model.keeping.kept import AGE_US_MAX, At, Partly, RuleState, Unknown
 from fileserver.model.names import is_too_long, text_of, up_to_slash
 from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules
 from fileserver.model.values import replace
@@ -216,14 +216,17 @@ async def has_rule(session: AnySession, name: Name) -> bool:
     return any(name.startswith(rule.prefix) for rule in rule_set_in(await session.call(ListRules(name))).rules)
 
 
-def leave_out_command(prefix: Name, rules: Sequence[KeepRule]) -> SetRule:
-    """Return the command that suspends keeping for a prefix. Raises NoSuchFileError if no rule covers the prefix."""
+async def leave_out_command(session: AnySession, prefix: Name) -> SetRule:
+    """Return the command that suspends keeping for a prefix. Raises NoSuchFileError if nothing is kept there."""
+    rules = rule_set_in(await session.call(ListRules(prefix))).rules
     covering = [rule for rule in rules if prefix.startswith(rule.prefix)]
     in_force = max((rule for rule in covering if rule.state is not RuleState.ENDED), default=None)
     if in_force is None:
-        raise NoSuchFileError(f"no rule covers {text_of(prefix)!r}, so nothing is kept there")
+        net = status_in(await session.call(GetStatus())).safety_net
+        if net is None or not net.days:
+            raise NoSuchFileError(f"no rule covers {text_of(prefix)!r}, so nothing is kept there")
     # No version may go sooner than before. Ended rules still limit what they have kept.
-    limiting = [rule for rule in covering if rule >= in_force]
+    limiting = [rule for rule in covering if in_force is None or rule >= in_force]
     age_us = _loosest([rule.age_us for rule in limiting])
     versions = _loosest([rule.versions for rule in limiting])
     if not age_us and not versions:  # Without any limit, tombstones would pile up.
@@ -233,7 +236,7 @@ def leave_out_command(prefix: Name, rules: Sequence[KeepRule]) -> SetRule:
 
 def _loosest(limits: Sequence[int]) -> int:
     """Return the limit that keeps most. 0 means no limit."""
-    return 0 if 0 in limits else max(limits)
+    return 0 if 0 in limits else max(limits, default=0)
 
 
 async def locate(session: AnySession, name: Name, at: When, *, prefers_folder: bool, skips_unknown: bool) -> Located:

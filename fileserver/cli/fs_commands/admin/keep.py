@@ -10,6 +10,7 @@ import attrs
 import click
 
 from fileserver.cli.common import warn
+from fileserver.cli.fs_commands.admin.keep_net import set_net_days, show_net
 from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, warn_of_odd_prefix
 from fileserver.cli.fs_commands.admin.rule_changes import (
     confirm_change,
@@ -58,6 +59,9 @@ from fileserver.protocol.details import format_date
 )
 @click.option("--lock", "locks", is_flag=True, help="Protect versions for --days, even from admins.")
 @click.option("--unlock", "unlocks", is_flag=True, help="Lift all protection under PREFIX. Only the operator can.")
+@click.option(
+    "--net-days", type=Days(), metavar="N", help="Let the safety net keep versions without a rule for N days; 0: never."
+)
 @click.option("--dry-run", is_flag=True, help="Only print how many versions the change would remove.")
 @YES
 @JSON
@@ -72,6 +76,7 @@ def keep(
     is_left_out: bool,
     locks: bool,
     unlocks: bool,
+    net_days: float | None,
     dry_run: bool,
     yes: bool,
     as_json: bool,
@@ -89,6 +94,11 @@ def keep(
     S3 calls a retention rule versioning.
     """
     has_limits = days is not None or versions is not None
+    if net_days is not None:
+        if prefix is not None or has_limits or is_off or if_exists or is_left_out or locks or unlocks:
+            raise click.UsageError("--net-days applies to the whole cluster, so it takes no PREFIX and no other limit")
+        set_net_days(cluster, net_days, yes=yes, is_dry_run=dry_run, as_json=as_json)
+        return
     changes_rule = has_limits or is_off or is_left_out or locks or dry_run
     if prefix is None and (changes_rule or unlocks):
         raise click.UsageError("name the PREFIX of the rule; '' stands for all files")
@@ -116,7 +126,7 @@ def keep(
         if is_off:
             change = SetRule(name, int(RuleState.ENDED))
         elif is_left_out:
-            change = leave_out_command(name, run(list_rules(client.session, name)).rules)
+            change = run(leave_out_command(client.session, name))
         else:
             change = _with_limits(name, days, versions)
         with _allowing_missing_rule(as_json=as_json) if if_exists else nullcontext():
@@ -196,6 +206,8 @@ def _list_rules(client: Client, as_json: bool) -> None:
                 print_json(prefix=prefix_bytes, lifecycle=each.id, removes=actions)
             else:
                 print_line(f"{shown_prefix(prefix_bytes)} lifecycle rule {each.id!r} removes {', '.join(actions)}")
+    if not as_json:
+        show_net(client)
 
 
 def _describe_state(rule: Rule) -> Iterator[str]:

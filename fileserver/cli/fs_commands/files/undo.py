@@ -144,7 +144,7 @@ def undo(
             warn(_why_nothing(plan, mistake))
         if plan.conflicts and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)
-        if plan.blocked and not dry_run:
+        if (plan.blocked or (plan.unknown and not skips_unknown)) and not dry_run:
             sys.exit(Exit.PARTLY_DONE)
 
 
