@@ -19,7 +19,18 @@ from fileserver.model.content.blobs import BlobId
 from fileserver.model.content.contents import size_of
 from fileserver.model.files import StoredFile, as_file, attributes_bytes
 from fileserver.server.blobs.directory import DAMAGE_LIST_NAME, SCRUB_SCHEDULE_NAME
-from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RECORDS, RULES, USERS
+from fileserver.store.formats.snapshot_chunks import (
+    CLIENTS,
+    ERASED,
+    NET,
+    NET_CREATIONS,
+    NET_HORIZON,
+    PURGED,
+    QUOTAS,
+    RECORDS,
+    RULES,
+    USERS,
+)
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE
 from fileserver.store.tables.history.slots import CHANGE_BYTES
@@ -267,12 +278,12 @@ class _Recovery:
         if client_bytes > CLIENT_BYTES_MAX * clients:
             return f"server {server.server_id} keeps {client_bytes} bytes for the numbers of {clients} clients"
         # Only the operator removes users, quotas and rules.
-        lasting = CLIENTS, USERS, QUOTAS, RULES, RECORDS, PURGED, ERASED
+        lasting = CLIENTS, USERS, QUOTAS, RULES, RECORDS, PURGED, ERASED, NET, NET_CREATIONS, NET_HORIZON
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in lasting)
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
         needed_bytes += sum(starmap(_details_bytes, server.store.table.files.items()))
         needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.stagings.staged())
-        for row in server.store.kept.index.all_rows():
+        for row in (row for table in server.store.version_tables for row in table.index.all_rows()):
             needed_bytes += ROW_BYTES_MAX + len(row.name) + attributes_bytes(row.attributes) + size_of(row.content)
         history = server.store.history
         needed_bytes += history.small_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)

@@ -158,7 +158,7 @@ def _needed_by(store: Store) -> list[BlobId]:
     ropes: Iterator[Content] = chain(
         [file[place] for file in files if type(file[place]) is tuple],  # type: ignore[misc]
         (part.content for upload in store.multipart.copy() for part in upload.parts.values()),
-        (row.content for row in store.kept.index.all_rows()),
+        (row.content for table in store.version_tables for row in table.index.all_rows()),
         (staged.pieces for staged in store.stagings.staged()),
     )
     return [extent.blob.id for rope in ropes for extent in extents_of(rope)]

@@ -304,9 +304,21 @@ class HistoryChecker:
                 head = b"CONTENTS %d %d" % (file.version, len(file.content))
                 is_file = (line, reply.content) == (head, file.content)
                 return is_file and (file.may_have_left(int(exptime)) if file is current else exptime == b"0")
+            if self._model.has_net and self._is_replaced_version(query.name, version, reply, kept):
+                return True
         if version in lasting.purged:
             return reply.line in (b"ERR_GONE %d" % (version + 1), b"ERR_GONE %d" % kept.first_with_content)
         return self._is_remembered(query, version, reply, kept)
+
+    def _is_replaced_version(self, name: bytes, version: int, reply: Reply, kept: Kept) -> bool:
+        """Return whether a reply has the right content, whenever that was replaced. The safety net may have any."""
+        model = self._model
+        by, content = model.replaced.get(version, (0, b""))
+        if not 0 < by <= kept.version or model.changes[by].name != name or not reply.line.startswith(b"CONTENTS "):
+            return False
+        shown = int(reply.fields[0])  # New times give a kept version a later number.
+        is_own = shown >= version and shown in model.changes and model.changes[shown].name == name
+        return is_own and reply == Reply(b"CONTENTS %d %d 0" % (shown, len(content)), content)
 
     def _is_remembered(self, query: Read | ReadEntry, version: int, reply: Reply, kept: Kept) -> bool:
         """Return whether a reply about a version that is neither current nor kept was true at that index."""

@@ -48,7 +48,15 @@ from lab.simulation.checks.requests import KeptCommand, ProtectingCommand, Uploa
 from lab.simulation.checks.writing import FileChange, refusal
 
 _Housekeeping: TypeAlias = (
-    c.Checkpoint | c.ReportDigest | c.Compact | c.Seal | c.Unseal | c.NoteErased | c.ConfirmMemory | c.KeepReceipt
+    c.Checkpoint
+    | c.ReportDigest
+    | c.Compact
+    | c.Seal
+    | c.Unseal
+    | c.NoteErased
+    | c.ConfirmMemory
+    | c.KeepReceipt
+    | c.TrimNet
 )
 IDLE_SECONDS = 20
 """When simulated servers drop a staging that gets no further piece."""

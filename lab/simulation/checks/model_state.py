@@ -139,6 +139,7 @@ class ModelState:
         self.forgotten_deletes: set[int] = set()
         """For the same reason, it may drop what these changes have deleted."""
         self.cluster_version = PREVIOUS_VERSION
+        self.has_net = False
         self.index = 0
         """The entry that is being applied."""
         self.draft = Draft()

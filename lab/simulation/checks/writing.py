@@ -179,12 +179,13 @@ def rewritten(model: ModelState, file: FileState, deadline_us: int) -> FileState
 def _touch(model: ModelState, name: bytes, new: FileState) -> int:
     old = model.past[name][-1]
     has_rule = model.kept.unknown(name, is_prefix=False) is not None
+    is_recorded = has_rule or model.has_net
     if not new.deadline_us:
         new = attrs.evolve(new, touched=(0, 0))
-        if old.deadline_us and has_rule:
+        if old.deadline_us and is_recorded:
             new = attrs.evolve(new, persisted=(model.draft.first_version, model.date_us))
     elif not old.deadline_us:
-        new = attrs.evolve(new, touched=(model.draft.first_version, model.date_us) if has_rule else (0, 0))
+        new = attrs.evolve(new, touched=(model.draft.first_version, model.date_us) if is_recorded else (0, 0))
     return _change_in_place(model, name, same_version(old, new))
 
 

@@ -34,6 +34,7 @@ from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.headroom import HEADROOM_KIND
 from fileserver.server.resources.indexer import index_history
+from fileserver.server.resources.net_trimmer import net_trimmer_for
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
@@ -227,6 +228,7 @@ class WatchedMachine:
         server = self._server
         index = server.node.replica.applied_index + 1
         self._consistency.model.cluster_version = self._store.cluster_version
+        self._consistency.model.has_net = bool(self._store.net.age_us)
         self._consistency.applied(index, clock_us, session, batch, results)
         server.cluster.blobs.uses(index, blobs_in(batch))
         self._check_state(index)
@@ -260,6 +262,7 @@ class WatchedMachine:
         self._machine.advance(clock_us)
         index = self._server.node.replica.applied_index + 1
         self._consistency.model.cluster_version = self._store.cluster_version
+        self._consistency.model.has_net = bool(self._store.net.age_us)
         self._consistency.time_came(index, clock_us)
         self._check_state(index)
 
@@ -633,6 +636,9 @@ class SimulatedServer:
             tasks += [self.backend.comparison.run, self._stop_if_different]
         if load.keepers:
             tasks += [pruner.run, eraser.run]
+        if self.environment.options.net_age_us:
+            trimmer = net_trimmer_for(self.store, self.backend.net_budget, self.node, self.runtime, self.backend.date)
+            tasks += [self.backend.net_budget.run, trimmer.run]
         if self.environment.options.faults:  # Other runs are scenarios, which count and filter their messages.
             tasks.append(self._exchange_digests)
         for task in tasks:
@@ -718,7 +724,9 @@ class SimulatedServer:
         while True:
             self.storage, recovered = self._open_storage(distrusted)
             history = History(self.options.history_bytes, self.options.history_changes)
-            self.store = Store(history, packing=self._draw_packing_limits())
+            self.store = Store(
+                history, packing=self._draw_packing_limits(), first_net_age_us=environment.options.net_age_us
+            )
             self.machine = self.make_machine(self.store)
             try:
                 self.node = WatchedNode(

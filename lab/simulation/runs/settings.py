@@ -254,6 +254,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("old-majority", _Part.OPTIONS, "old_majority", _YesOrNo()),
         Setting("fills-disks", _Part.OPTIONS, "fills_disks", _YesOrNo()),
         Setting("fails-minority", _Part.OPTIONS, "fails_minority", _YesOrNo()),
+        Setting("net-age-us", _Part.OPTIONS, "net_age_us", _Whole(0, 1 << 40)),
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
         Setting("max-file-bytes", _Part.OPTIONS, "max_file_bytes", _Whole(1_000_000, 1 << 30)),

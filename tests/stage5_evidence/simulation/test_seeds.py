@@ -153,6 +153,14 @@ def test_undos_among_the_clients_and_faults_of_a_seed(seed: int) -> None:
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
+@pytest.mark.parametrize("seed", first(2, range(1_000, 1_012)))
+def test_the_safety_net_among_the_clients_and_faults_of_a_seed(seed: int) -> None:
+    others = "keepers=0 protectors=0 undoers=0 updaters=0 fills-disks=no fails-minority=no bad-links=none"
+    values = settings.parse(f"net-age-us=3000000 {others}")
+    outcome = run(Trial(seed=seed, duration_us=20 * SECOND_US, values=values))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
 MARKS = "marks=0.5 keepers=2 publishers=1 lockers=2 clients=3 shared=0.1 folders=0.2 faults=rolling-restart"
 
 
