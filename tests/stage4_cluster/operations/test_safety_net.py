@@ -98,12 +98,14 @@ def test_the_days_are_shown_changed_with_consent_and_backed_up(client, fs, tmp_p
     client.write("a", "one")
     client.write("a", "two")
     assert b"for 7 days, as space permits; it holds 1 version, 3 bytes" in fs("keep").stderr
+    assert b"versions in the safety net: 1, with 3 bytes" in fs("status").stdout
     refused = fs("keep", "--net-days", 0)
     assert (refused.returncode, client.status()["safety_net"]["versions"]) == (2, 1)
     assert fs("keep", "--net-days", 30).returncode == 0
     assert fs("backup", tmp_path / "backup").returncode == 0
     assert fs("keep", "--net-days", 0, "--yes").returncode == 0
     assert client.status()["safety_net"] == {"days": 0, "bytes": 0, "versions": 0}
+    assert b"safety net" not in fs("status").stdout
 
     with cluster() as new, Client(new.servers) as restored:
         assert invoke("fs", "--servers", new.servers[0], "restore", str(tmp_path / "backup")).returncode == 0

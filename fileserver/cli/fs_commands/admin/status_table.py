@@ -66,12 +66,14 @@ def table(rows: Sequence[Row], width: float) -> list[Text]:
 
 
 def _summary(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield the kept versions, the last backup, standbys and webhooks, as the most recent status has them."""
+    """Yield the kept versions, the safety net, the last backup, standbys and webhooks, from the newest status."""
     statuses = [row.status for row in rows if not isinstance(row.status, str)]
     newest = max(statuses, key=lambda status: status.applied_index, default=ServerStatus())
     space = newest.space
     if versions := space.kept_versions:
         yield f"kept versions: {versions}, with {space.kept_bytes} bytes"
+    if (net := newest.safety_net) and net.days:
+        yield f"versions in the safety net: {net.versions}, with {net.bytes} bytes"
     if newest.last_backup and newest.date:
         made = datetime.fromisoformat(newest.last_backup)
         age = datetime.fromisoformat(newest.date) - made  # This machine's clock may be wrong.
