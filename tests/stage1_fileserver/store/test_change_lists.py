@@ -123,6 +123,11 @@ def test_a_list_and_an_undo_select_the_same_changes(has_rule, event, seed, monke
         elif not is_unknown:
             assert Counter(each.name for each in changes) == {each.name: each.changes for each in reversals}, options
             compared += 1
+    for prefix in b"s", b"s/a", b"s/d":
+        changes, known_since = listing(store, name=prefix, is_unfiltered=True)
+        expected = [each.version for each in known if each.name.startswith(prefix)]
+        complete = [version for version in expected if version >= known_since.version]
+        assert [each.version for each in changes if each.version >= known_since.version] == complete, prefix
     assert compared == 25 or (compared and not has_rule and event == "rollover")
 
 
