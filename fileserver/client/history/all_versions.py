@@ -71,7 +71,9 @@ def first_deleted(session: Session, prefix: Name) -> Version | None:
     """Return the last version of the first deleted file with a prefix, whether a rule or the safety net has it."""
     if is_too_long(prefix):
         return None
-    return next(iter(versions_in(run(session.call(ListAllVersions(1, only_deleted=True, prefix=prefix))))), None)
+    # Lists are in order of path, in which 50%20off precedes its prefix 50%.
+    query = ListAllVersions(1, only_deleted=True, prefix=prefix, start=prefix, before=VERSION_MAX - 1)
+    return next(iter(versions_in(run(session.call(query)))), None)
 
 
 def has_versions(session: Session, prefix: Name) -> bool:

@@ -58,6 +58,14 @@ def test_rm_is_undone_after_a_restart_and_so_is_the_undo(servers, client, fs):
     assert fs("verify").returncode == 0
 
 
+def test_a_deleted_file_is_found_although_a_longer_name_sorts_before_it(client, fs):
+    for name in b"sale/50%", b"sale/50%20off":
+        client.write(name, "x")
+        client.delete(name)
+    listed = fs("ls", "--deleted", "sale/50%", "--json").stdout.splitlines()
+    assert [json.loads(each)["name"] for each in listed] == ["sale/50%"]
+
+
 def test_a_counter_is_named_and_left_alone_while_the_rest_is_undone(client, fs):
     client.write("photos/a", "good")
     since = client.write("photos/a", "bad")
