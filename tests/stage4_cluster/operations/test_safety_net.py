@@ -6,6 +6,7 @@ import os
 import pytest
 
 from fileserver.client import Client, ClientError
+from fileserver.model.health.status import public_part
 from fileserver.testing import cluster
 from tests.support.programs import invoke
 
@@ -64,6 +65,11 @@ def test_a_deleted_file_is_found_although_a_longer_name_sorts_before_it(client, 
         client.delete(name)
     listed = fs("ls", "--deleted", "sale/50%", "--json").stdout.splitlines()
     assert [json.loads(each)["name"] for each in listed] == ["sale/50%"]
+
+
+def test_everybody_sees_how_far_back_the_net_reaches(client):
+    status = client.status()
+    assert public_part(status)["safety_net"] == status["safety_net"]
 
 
 def test_a_counter_is_named_and_left_alone_while_the_rest_is_undone(client, fs):
