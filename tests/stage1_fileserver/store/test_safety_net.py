@@ -11,6 +11,7 @@ from fileserver.model.commands import (
     Patch,
     Purge,
     Revert,
+    SetAttributes,
     SetNet,
     TouchVersion,
     Write,
@@ -316,3 +317,12 @@ def test_a_damaged_snapshot_is_refused(store, chunk, complaint):
     *chunks, end = store.snapshot()
     with pytest.raises(BadSnapshot, match=complaint):
         c.restored([*chunks, cbor2.dumps(chunk), end])
+
+
+@pytest.mark.parametrize("removal", [Purge(b"s/a", 3), DeleteVersion(b"s/a", 2)])
+def test_a_version_that_got_new_times_under_a_rule_leaves_the_net_too(store, removal):
+    new_times = c.propose(SetAttributes(b"s/a", (("mtime", "5"),)))
+    at(store, 0, c.write(b"s/a", b"first"), c.write(b"s/a", b"secret"), keep(), new_times, c.write(b"s/a", b"last"))
+    at(store, 1, c.propose(removal))
+    assert held(store, b"s/a") == [b"first"]
+    assert b"secret" not in b"".join(store.snapshot())
