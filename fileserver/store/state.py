@@ -145,12 +145,14 @@ class State:
         """How much loose content of files and kept versions the leader could move into blobs."""
         return self.table.sealable.size_bytes + self.kept.sealable.size_bytes
 
-    def keep(self, change: FileChange) -> None:
-        """Let the retention rules and the safety net keep what a change replaces."""
+    def recorder(self) -> Callable[[FileChange], None]:
+        """Return the function that lets the retention rules and the safety net keep what a change replaces."""
+        return self._record_with_net if self.net.age_us else self.kept.record
+
+    def _record_with_net(self, change: FileChange) -> None:
         if self.kept.rules.by_prefix:
             self.kept.record(change)
-        if self.net.age_us:
-            self.net.record(change)
+        self.net.record(change)
 
     def table_with(self, name: Name, version: int) -> VersionTable:
         """Return the net's table if only that has kept a version, and otherwise the table of the retention rules."""
