@@ -185,6 +185,7 @@ def evidence_steps(workers: int, pytest_options: list[str], sample: int | None) 
     options, first, count = ["--tier=all", *pytest_options], 0, SEEDS
     if sample is not None:
         variables |= {"SCENARIO_SEEDS": "1", "SCENARIO_FIRST_SEED": str(sample % SCENARIO_SEEDS)}
+        variables["MINORITY_OVERWRITES"] = "15000"  # The thorough number doesn't fit into CI's time.
         options.append(f"--sample={sample % tiers.SAMPLES}")
         count = min(SAMPLED_SEEDS, SEEDS)
         first = sample % (SEEDS - count + 1)

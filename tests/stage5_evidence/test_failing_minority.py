@@ -1,5 +1,6 @@
 """Two small machines keep accepting writes while the third is dead or has a full disk, and it catches up afterwards."""
 
+import os
 import shutil
 import time
 from contextlib import ExitStack, suppress
@@ -18,7 +19,7 @@ pytestmark = [pytest.mark.linux("cgroups"), pytest.mark.timeout(effort(900, thor
 SYSTEM_BYTES = 150 * MIB
 FILES = 30_000
 """Their content doesn't fit into memory."""
-OVERWRITES = effort(15_000, thorough=500_000)
+OVERWRITES = int(os.environ.get("MINORITY_OVERWRITES", effort(15_000, thorough=500_000)))
 CATCH_UP_SECONDS = 600
 
 
