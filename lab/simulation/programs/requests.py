@@ -26,6 +26,7 @@ from fileserver.model.errors import Invalid
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import Info, ListFiles, Read, ReadRange, Stat
 from fileserver.protocol.details import encode_entry
+from fileserver.protocol.replies import RELEASED_SENTENCES
 from lab import replies
 from lab.simulation.checks.requests import ANY_IDENTITY, Request
 from lab.simulation.clients.line_client import judge
@@ -95,7 +96,9 @@ class RequestingProgram(Program):
         except VersionError as error:
             return replies.Reply(b"ERR_VERSION %d" % error.version)
         except (BadRequestError, LockHeldError) as error:
-            text = error.error.message if isinstance(error.error, Invalid) else str(error)  # The client may reword it.
+            text = str(error)
+            if isinstance(error.error, Invalid):  # The checks expect the sentence of a reply without a code.
+                text = RELEASED_SENTENCES.get(error.error.reason, error.error.message)
             return replies.Reply(f"ERR_CMD_ERR {text}".encode())
 
 
