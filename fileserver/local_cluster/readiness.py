@@ -73,7 +73,7 @@ def why_no_leader(statuses: Statuses) -> str | None:
         if not status:
             return f"server {server_id} doesn't answer"
         if status.get("leader") is None:
-            if str(status.get("failure_code")).startswith(Reason.NO_LEADER.code):  # These name the obstacle.
+            if str(status.get("failure_code")).startswith(Reason.NO_LEADER.code):  # Such codes name the obstacle.
                 return f"server {server_id} can't serve: {status['failure']}"
             return f"server {server_id} knows no leader"
     if len({(status["leader"], status.get("term")) for status in statuses.values()}) > 1:

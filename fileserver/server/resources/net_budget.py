@@ -2,7 +2,7 @@
 
 *Spare* is what would be free without the net, above the levels at which ``health`` warns or small files can't move to
 disk. Each server measures its own, and the tightest one that is running decides. A server reports to the others only
-while the net exceeds its limits or an undo is under way, so most clusters send nothing.
+while the net exceeds its limits or an undo is in progress, so most clusters send nothing.
 """
 
 from __future__ import annotations

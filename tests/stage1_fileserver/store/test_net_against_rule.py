@@ -60,7 +60,7 @@ def random_batch(random, *, skips):
     author = Author(random.choice(USERS))
     if random.random() < 0.2:
         proposals = [c.together(*(random_change(random, skips=skips) for _ in range(random.randrange(2, 5))))]
-    elif skips and random.random() < 0.2:  # These take the shortcut, and make files busy.
+    elif skips and random.random() < 0.2:  # Plain writes take the shortcut, and make files busy.
         proposals = [c.write(random.choice(NAMES[:3]), random.randbytes(3)) for _ in range(random.randrange(2, 20))]
     elif random.random() < 0.05:
         proposals = [c.delete_all(b"a/")]
