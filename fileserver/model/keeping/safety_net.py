@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from typing import Annotated, Final, NamedTuple
 
-from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
 from fileserver.model.schema import Since
 from fileserver.model.versions import SAFETY_NET_SINCE
 
-DEFAULT_AGE_US: Final = 0
-"""The net is off until an admin sets its days. It is meant to have seven once the simulator's model covers it."""
+DEFAULT_AGE_US: Final = 7 * DAY_US
 
 
 def leaves_out(rule: KeepRule | None) -> bool:
