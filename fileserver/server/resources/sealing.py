@@ -5,10 +5,12 @@ wasted on content that is overwritten a moment later. So the leader seals:
 
 * kept versions, which never change,
 * the oldest files, by as much as the store has grown in more than a burst, or as they take too much memory,
-* files that haven't changed for a while.
+* files that haven't changed for a while,
+* the safety net's versions, when nothing else is due.
 
 Sealing gives way to a slow disk, unless clients write faster than it seals. Then it *hurries*: it takes larger steps,
-and its unsaved blobs slow the clients down before their content can fill the memory.
+and its unsaved blobs slow the clients down before their content can fill the memory. The safety net never causes
+that, since it is trimmed instead.
 
 Small files have their own policy (:mod:`fileserver.server.resources.small_sealing`).
 """
@@ -31,7 +33,7 @@ from fileserver.model.content.contents import FEW_PIECES, PIECE_BYTES, extents_o
 from fileserver.model.files import File, Name
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.resources.own_batches import execute_batch
-from fileserver.store.commands.sealing import holder_of, pack_ranges
+from fileserver.store.commands.sealing import holder_of, holders_of, pack_ranges
 from fileserver.store.content.medium import cut_extents, sealable_bytes
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
@@ -99,6 +101,11 @@ class SealingJob:
     def _is_due(self) -> bool:
         return self._store.sealable_bytes > self._loose_bytes_min and self._is_active
 
+    @property
+    def _is_net_due(self) -> bool:
+        size_bytes = self._store.sealable_bytes + self._store.net.rows.sealable.size_bytes
+        return size_bytes > self._loose_bytes_min and self.may_propose() and not self._is_disk_behind()
+
     async def _propose(self, commands: Iterable[Seal | Unseal]) -> None:
         proposals = [Proposal((command,), author=_AUTHOR) for command in commands]
         await self._execute(encode_batch(proposals, self._store.cluster_version))
@@ -128,6 +135,8 @@ class SealingJob:
                         due.append((name, ANY_VERSION))
                         wanted_bytes -= size
                         grown_bytes -= size
+            if not due and self._is_net_due:
+                due += islice(store.net.rows.sealable.sizes, _VERSIONS_AT_ONCE)
             if due:
                 await self.seal(due)
             else:
@@ -168,7 +177,9 @@ class SealingJob:
         bytes_max = self._pace * _BYTES_AT_ONCE
         for name, version in due:
             if holder := holder_of(self._store, name, version):
-                commands.append(Seal(name, holder.version, *self._twin_of(name, holder)))
+                # New times give a rule's row another version, but it keeps the id under which the net has it.
+                number = holder.id if isinstance(holder, Row) else holder.version
+                commands.append(Seal(name, number, *self._twin_of(name, holder)))
                 size_bytes += sealable_bytes(holder.content)
                 if size_bytes >= bytes_max or len(commands) >= _HURRY_FACTOR * _VERSIONS_AT_ONCE:
                     break
@@ -194,17 +205,18 @@ class SealingJob:
         store = self._store
         while True:
             await self._sleep(IDLE_POLL_US)
-            for _ in range(max(len(store.table.sealable.cut), len(store.kept.sealable.cut))):
+            for _ in range(max(len(table.sealable.cut) for table in (store.table, *store.version_tables))):
                 if not self._is_active:
                     break
                 if names := store.table.sealable.cut:
                     name, _ = names.popitem(last=False)
                     if not await self._unseal(name, ANY_VERSION):
                         names[name] = None
-                if versions := store.kept.sealable.cut:
-                    version, _ = versions.popitem(last=False)
-                    if not await self._unseal(*version):
-                        versions[version] = None
+                for table in store.version_tables:
+                    if versions := table.sealable.cut:
+                        version, _ = versions.popitem(last=False)
+                        if not await self._unseal(*version):
+                            versions[version] = None
                 await self._sleep(0)
 
     async def _unseal(self, name: Name, version: int) -> bool:
@@ -226,13 +238,11 @@ class SealingJob:
         return True
 
     def _next_cut(self, name: Name, version: int) -> list[Extent]:
-        holder = holder_of(self._store, name, version)
-        if not holder:
-            return []
+        cut = [each for holder, _ in holders_of(self._store, name, version) for each in cut_extents(holder.content)]
         extents: dict[bytes, Extent] = {}
         room_bytes = PIECE_BYTES
         blobs = set()
-        for extent in cut_extents(holder.content)[:_RANGES_AT_ONCE]:
+        for extent in cut[:_RANGES_AT_ONCE]:
             key = pack_ranges([extent])
             if key not in extents:
                 blobs.add(extent.blob.id)

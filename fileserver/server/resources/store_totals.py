@@ -42,6 +42,6 @@ def read_totals(store: Store, writer: BlobWriter, headroom: Headroom, sealing_be
     by_history = (metadata_bytes, kept_bytes, other_bytes, history.small_bytes)
 
     blobs = writer.sealed_count + small_blobs + _SEALED_BY_APPENDS
-    if store.sealable_bytes > sealing_begins_bytes // 2:
-        blobs += min(len(table.sealable.sizes) + len(kept.sealable.sizes), _SEALED_IN_FLIGHT_MAX)
+    if store.sealable_bytes + net.sealable.size_bytes > sealing_begins_bytes // 2:
+        blobs += min(sum(len(each.sealable.sizes) for each in (table, kept, net)), _SEALED_IN_FLIGHT_MAX)
     return StateTotals(by_content, by_history, attachments=blobs)

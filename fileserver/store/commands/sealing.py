@@ -8,6 +8,8 @@ Theory of operation
     medium blob that a patch or a truncation hides. These bytes mustn't stay on disk, since nobody pays for them and
     they may be purged. So the leader sends the rest of the blob with `Unseal`, which makes it loose again.
 
+    Both a retention rule and the safety net may have a row for a version. The commands apply to both.
+
     A quota can therefore be more generous to a file that was sealed before it grew large, since the same bytes would
     otherwise be in an ordinary blob. Servers still agree, because all of them seal at the same point of the log.
 
@@ -24,7 +26,7 @@ from collections.abc import Iterable
 from functools import cache
 from itertools import accumulate
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.model.commands import ANY_VERSION, Seal, Unseal
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, Blob, Extent
@@ -43,6 +45,7 @@ from fileserver.store.content.medium import (
 )
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import EDITED, KEPT, Row
+from fileserver.store.tables.kept.version_table import VersionTable
 
 _STEPS_PER_VERSION: Final = 2000
 _STEPS_PER_PIECE: Final = 20
@@ -50,13 +53,26 @@ _RANGE: Final = Struct("<QII")
 """The number of a blob, and a start and an end in it."""
 
 
-def holder_of(state: State, name: Name, version: int) -> File | Row | None:
-    """Return the current file or the row that has the content of a version, if any."""
+class Holder(NamedTuple):
+    """What has the content of a version."""
+
+    entry: File | Row
+    table: VersionTable | None
+    """The table of a row."""
+
+
+def holders_of(state: State, name: Name, version: int) -> list[Holder]:
+    """Return the current file or the rows that have the content of a version."""
     file = state.table.get(name)
     if file is not None and version in (file.version, ANY_VERSION):
-        return file
-    row = state.kept.find(name, version)
-    return row if row is not None and row.flags & KEPT else None
+        return [Holder(file, None)]
+    rows = ((table.find(name, version), table) for table in state.version_tables)
+    return [Holder(row, table) for row, table in rows if row is not None and row.flags & KEPT]
+
+
+def holder_of(state: State, name: Name, version: int) -> File | Row | None:
+    """Return the first of the `holders_of` a version, if any."""
+    return next((holder for holder, _ in holders_of(state, name, version)), None)
 
 
 def _has_record(holder: File | Row) -> bool:
@@ -75,13 +91,16 @@ def _small_content(state: State, holder: File | Row) -> bytes:
 
 def seal(command: Seal, state: State) -> None:
     """Seal a version, unless it is gone."""
-    holder = holder_of(state, command.name, command.version)
-    if holder is None:
-        return
+    twin = holder_of(state, command.twin, command.twin_version) if command.twin_version else None
+    for holder, table in holders_of(state, command.name, command.version):
+        _seal_in(table, state, command.name, holder, twin)
+        twin = holder_of(state, command.name, command.version)
+
+
+def _seal_in(table: VersionTable | None, state: State, name: Name, holder: File | Row, twin: File | Row | None) -> None:
     small = _small_content(state, holder)
     if not (small or sealable_bytes(holder.content)):
         return
-    twin = holder_of(state, command.twin, command.twin_version) if command.twin_version else None
     shared = {}
     if twin is not None:
         extents = extents_of(pieces_of(twin.content)[:FEW_PIECES])
@@ -92,7 +111,7 @@ def seal(command: Seal, state: State) -> None:
         return state.sealer.seal_medium(piece) if blob is None else blob.whole()
 
     if small:
-        _replace(state, command.name, holder, sealed_small(small, blob_for))
+        _replace_in(table, state, name, holder, sealed_small(small, blob_for))
         if isinstance(holder, File):
             state.table.files.unpacked.arrivals += 1  # Sealing saves little until the file is packed.
         return
@@ -100,11 +119,12 @@ def seal(command: Seal, state: State) -> None:
         head_bytes = reverse_deltas.head_bytes(holder.content)
     else:
         head_bytes = number_bytes(holder.content)
-    _replace(state, command.name, holder, sealed(holder.content, head_bytes, blob_for))
+    _replace_in(table, state, name, holder, sealed(holder.content, head_bytes, blob_for))
     if isinstance(holder, Row):
-        state.kept.sealable.skip((holder.name, holder.id))
+        assert table is not None, "a row has a table"
+        table.sealable.skip((holder.name, holder.id))
     else:
-        state.table.sealable.skip(command.name)
+        state.table.sealable.skip(name)
 
 
 def _equal_blob(by_digest: dict[bytes, Blob], piece: bytes) -> Blob | None:
@@ -126,9 +146,13 @@ def pack_ranges(extents: Iterable[Extent]) -> bytes:
 
 def unseal(command: Unseal, state: State) -> None:
     """Replace the extents that lie within the ranges. The file may have been patched again since they were read."""
-    holder = holder_of(state, command.name, command.version)
+    for holder, table in holders_of(state, command.name, command.version):
+        _unseal_in(table, state, holder, command)
+
+
+def _unseal_in(table: VersionTable | None, state: State, holder: File | Row, command: Unseal) -> None:
     data = command.content
-    if holder is None or not command.ranges or len(command.ranges) % _RANGE.size or not isinstance(data, bytes):
+    if not command.ranges or len(command.ranges) % _RANGE.size or not isinstance(data, bytes):
         return
     given = [*_RANGE.iter_unpack(command.ranges)]
     *offsets, size = accumulate([max(end - start, 0) for _, start, end in given], initial=0)
@@ -154,14 +178,15 @@ def unseal(command: Unseal, state: State) -> None:
                 return loose
         return (piece,)
 
-    _replace(state, command.name, holder, join_all(map(replaced, pieces)))
+    _replace_in(table, state, command.name, holder, join_all(map(replaced, pieces)))
 
 
-def _replace(state: State, name: Name, holder: File | Row, content: Content) -> None:
+def _replace_in(table: VersionTable | None, state: State, name: Name, holder: File | Row, content: Content) -> None:
     """Give a version equal content, in all tables that share it."""
     state.meter.charge(_STEPS_PER_VERSION + _STEPS_PER_PIECE * len(pieces_of(holder.content)))
     if isinstance(holder, Row):
-        state.kept.put(holder._replace(content=content))
+        assert table is not None, "a row has a table"
+        table.put(holder._replace(content=content))
         if not _has_record(holder):
             state.history.share_version(holder.file(holder.content), content, holder.until)
         return

@@ -8,12 +8,15 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from fileserver.model.commands import Purge, SetAttributes
 from fileserver.model.content.blobs import Extent
 from fileserver.server.resources.sealing import SealingJob
 from fileserver.store.content.medium import cut_extents
+from fileserver.store.invariants.check import check_invariants
 from fileserver.store.store import Store
-from tests.support.store.commands import copy, new_store, run, together, write
+from tests.support.store.commands import copy, delete, joined, new_store, propose, run, together, write
 from tests.support.store.edits import NAME, patch, truncate
+from tests.support.store.net import net_days
 from tests.support.store.retention import keep
 from tests.support.store.sealing import SIZE, picture, seal_all
 from tests.support.store.slices import one_slice, sliced
@@ -156,3 +159,44 @@ async def test_a_version_that_a_paused_batch_has_cut_is_unsealed_afterwards(
     sliced(store, cutting)
     await trio.sleep(1)
     assert not cut_extents(store.kept.find(NAME, 1).content)
+
+
+@pytest.mark.parametrize("has_later_rule", [False, True])
+async def test_a_version_in_the_safety_net_releases_a_blob_with_purged_bytes(
+    store: Store, autojump_clock: object, has_later_rule: bool
+) -> None:
+    run(store, net_days(7), write(NAME, picture(1) + b"secret"))
+    seal_all(store)
+    run(store, truncate(SIZE), *[keep(b"s/")] * has_later_rule, delete(NAME), propose(Purge(NAME, 1)))
+    await trio.sleep(1)
+    assert joined(store.net.rows.file_of(store.net.rows.find(NAME, 2)).content) == picture(1)
+    assert not any(cut_extents(row.content) for table in store.version_tables for row in table.index.all_rows())
+    check_invariants(store)
+
+
+async def test_the_safety_net_moves_to_disk_unless_that_is_behind(
+    store: Store, server: SimpleNamespace, autojump_clock: object
+) -> None:
+    server.is_behind = True
+    run(store, net_days(7))
+    for number in range(400):
+        run(store, write(b"%d" % number, picture(number)), delete(b"%d" % number))
+    await trio.sleep(30)
+    assert store.net.rows.size.disk_bytes == 0
+
+    server.is_behind = False
+    await trio.sleep(1)
+    assert store.net.rows.sealable.size_bytes <= 5 * SIZE
+    assert store.net.rows.size.disk_bytes >= 395 * SIZE
+    check_invariants(store)
+
+
+@pytest.mark.parametrize("has_new_times", [False, True])
+async def test_a_rule_and_the_safety_net_share_the_blob_of_a_version(
+    store: Store, autojump_clock: object, has_new_times: bool
+) -> None:
+    run(store, net_days(7), write(NAME), write(NAME, picture(1) * 3), keep(b"s/"))
+    run(store, *[propose(SetAttributes(NAME, (("mtime", "5"),)))] * has_new_times, write(NAME))
+    assert await write_pictures(store, 0) == 1
+    assert store.kept.find(NAME, 2).content == store.net.rows.find(NAME, 2).content
+    assert store.kept.sealable.size_bytes == store.net.rows.sealable.size_bytes == 0
