@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from fileserver.client import Client
+from tests.support.full_net import write_more_than_fits
 from tests.support.programs import invoke
 
 
@@ -28,6 +29,11 @@ def since(alone, anna):
         script.write("shop/junk", "bad")
     anna.write("shop/order", "new")
     return str(first)
+
+
+@pytest.fixture
+def terminal(monkeypatch):
+    monkeypatch.setattr("fileserver.cli.fs_commands.confirmation.is_terminal", lambda _: True)
 
 
 def contents(client):
@@ -122,12 +128,31 @@ def test_one_date_for_both_ends_is_not_reported_as_a_day_without_changes(fs, sin
 
 
 @pytest.mark.parametrize(("answer", "is_done"), [(b"n\n", False), (b"y\n", True)])
-def test_a_terminal_is_asked_before_files_are_deleted(fs, anna, since, monkeypatch, answer, is_done):
-    monkeypatch.setattr("fileserver.cli.fs_commands.confirmation.is_terminal", lambda _: True)
+def test_without_the_net_a_terminal_is_asked_before_files_are_deleted(fs, anna, since, terminal, answer, is_done):
+    assert fs("keep", "--net-days", "0", "--yes").returncode == 0
     done = fs("undo", "shop/", "--since", since, content=answer)
     assert b"This deletes what the changes have created: shop/junk and 1 more" in done.stderr
     assert b"the changes of anna, script" in done.stderr
     assert (done.returncode == 0, "order" not in contents(anna)) == (is_done, is_done)
+
+
+@pytest.mark.parametrize(("obstacle", "is_asked"), [("none", False), ("left out", True), ("no room", True)])
+def test_a_terminal_is_asked_only_if_the_net_would_lack_something(fs, alone, terminal, obstacle, is_asked):
+    if obstacle == "left out":
+        assert fs("keep", "plain/cache/", "--leave-out").returncode == 0
+    with Client([alone], name="anna") as anna, Client([alone], name="bert") as bert:
+        since = anna.write("plain/a", "one")
+        bert.write("plain/cache/b", "two")
+        if obstacle == "no room":
+            write_more_than_fits(bert, "plain/videos/")
+        done = fs("undo", "plain/", "--since", str(since), content=b"n\n")
+        assert (b"[y/N]" in done.stderr, done.returncode) == (is_asked, 2 if is_asked else 0)
+        assert bool(anna.list("plain/")) == is_asked
+
+
+def test_a_released_cluster_version_asks_before_files_are_deleted(released_only, fs, since, terminal):
+    done = fs("undo", "shop/", "--since", since, content=b"n\n")
+    assert (done.returncode, b"This deletes what the changes have created" in done.stderr) == (2, True)
 
 
 def test_a_revert_into_a_transaction_names_the_version_before_it(fs, anna):

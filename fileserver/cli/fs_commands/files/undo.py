@@ -41,6 +41,7 @@ from fileserver.client import ChangedAgainError, Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.file_revert import describe_files
 from fileserver.client.history.changes import Mistake, encode_author
+from fileserver.client.history.losses import active_net
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
@@ -107,8 +108,8 @@ def undo(
     If a deleted file is skipped, any file that the changes wrote may be its only copy. Files are then replaced or
     deleted only if a retention rule keeps them.
 
-    This asks before it removes content for good; a script needs --yes for that. On a terminal, it also asks before it
-    deletes files, or takes back several users' changes.
+    This asks before it removes content for good; a script needs --yes for that. Unless the safety net has room for
+    what the undo removes, it also asks on a terminal before it deletes files, or takes back several users' changes.
     """
     try:
         exclusions = Exclusions(patterns)
@@ -134,7 +135,7 @@ def undo(
             run(refuse_locked(client.session, [*plan.ready]))
         else:
             if not is_refused:
-                _confirm(plan, yes=yes)
+                _confirm(client, plan, yes=yes)
                 with interruptible():
                     _run(client, job, name)
             _show_result(job, is_done=not is_refused, as_json=as_json)
@@ -184,9 +185,9 @@ def _program(cluster: ClusterAccess) -> str:
     return command_line(*words).rstrip()
 
 
-def _confirm(plan: UndoPlan, *, yes: bool) -> None:
-    """Ask before a loss. Also ask a person before an undo whose period or user may well be mistaken."""
-    doubts = _doubts(plan) if can_ask() and not yes else []
+def _confirm(client: Client, plan: UndoPlan, *, yes: bool) -> None:
+    """Ask before a loss. Unless the safety net has room, also ask a person if the period or user may be mistaken."""
+    doubts = _doubts(plan) if can_ask() and not yes and not _net_has_room(client, plan) else []
     for doubt in doubts:
         warn(doubt)
     question = f"Undo the changes to {_files(len(plan.ready))}?"
@@ -194,6 +195,10 @@ def _confirm(plan: UndoPlan, *, yes: bool) -> None:
         confirm_removal(plan.lost, question, yes=yes, is_dry_run=False)
     elif doubts:
         confirm(question)
+
+
+def _net_has_room(client: Client, plan: UndoPlan) -> bool:
+    return not plan.beyond_net and run(active_net(client.session)) is not None
 
 
 def _doubts(plan: UndoPlan) -> list[str]:
