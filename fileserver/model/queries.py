@@ -276,6 +276,8 @@ class ListAllVersions:
     start: Name = b""
     before: int = VERSION_MAX
     """Of the file with the name `start`, only lower ids are listed."""
+    only_net: bool = False
+    """Whether to list instead the versions that only the safety net has, of the files that the client may write."""
 
 
 @value

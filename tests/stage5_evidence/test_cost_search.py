@@ -156,6 +156,7 @@ def test_a_task_that_never_wakes_up_does_not_hang_the_search(monkeypatch: pytest
 PROPORTIONAL: Final = {
     "versions",
     "all-versions",
+    "net-versions",
     "instant",
     "past",
     "revert-all",

@@ -18,14 +18,17 @@ from fileserver.model.values import replace
 PAGE_VERSIONS: Final = 5000
 
 
-def folder_versions(session: Session, prefix: Name) -> Iterator[Version]:
-    """Yield current versions, kept versions and tombstones. Pages may show different instants. Raises ClientError."""
-    return _paged(session, ListAllVersions(PAGE_VERSIONS, prefix=prefix))
+def folder_versions(session: Session, prefix: Name, *, only_net: bool = False) -> Iterator[Version]:
+    """Yield current versions, kept versions and tombstones, or else the versions that only the safety net has.
+
+    Pages may show different instants. Raises ClientError.
+    """
+    return _paged(session, ListAllVersions(PAGE_VERSIONS, prefix=prefix, only_net=only_net))
 
 
-def file_versions(session: Session, name: Name) -> Iterator[Version]:
-    """Yield one file's current version, kept versions and tombstones, newest first. Raises ClientError."""
-    query = ListAllVersions(1, prefix=name, start=name, before=VERSION_MAX - 1)
+def file_versions(session: Session, name: Name, *, only_net: bool = False) -> Iterator[Version]:
+    """Yield what `folder_versions` does for one file, newest first. Raises ClientError."""
+    query = ListAllVersions(1, prefix=name, start=name, before=VERSION_MAX - 1, only_net=only_net)
     return takewhile(lambda each: each.name == name, _paged(session, query))
 
 

@@ -34,8 +34,47 @@ def test_du_includes_kept_versions_and_folders_without_files(fs, client):
     named = fs("du", "--versions", "shop/old", "shop/live", "shop/a b", "shopping")
     assert lines(named) == ["70\tshop/old/", "7\tshop/live", "100\tshop/a%20b", "1000\tshopping"]
     (total,) = objects(fs("du", "--versions", "-s", "--json", "shop/"))
-    assert total == {"name": "shop/", "path": "shop/", "size": 785, "files": 2, "kept_versions": 9, "kept_bytes": 773}
+    earlier = {"kept_versions": 9, "kept_bytes": 773, "net_versions": 0, "net_bytes": 0}
+    assert total == {"name": "shop/", "path": "shop/", "size": 785, "files": 2, **earlier}
     assert fs("du", "--versions", "shop/li").returncode == 1
+
+
+@pytest.fixture
+def plain(client):
+    """Files that have no retention rule."""
+    for size in (1, 2, 4):
+        client.write("plain/live", "x" * size)
+    for name, size in {"plain/old/a b": 10, "plain/old/a%": 20, "plain/old/deep/c": 40, "plain/gone": 100}.items():
+        client.write(name, "x" * size)
+        client.delete(name)
+
+
+def test_du_includes_the_safety_net_and_folders_that_only_it_has(fs, plain):
+    assert lines(fs("du", "plain")) == ["4\tplain/"]
+    assert lines(fs("du", "--versions", "plain")) == ["40\tplain/old/deep/", "70\tplain/old/", "177\tplain/"]
+    named = fs("du", "--versions", "-s", "plain/old", "plain/live", "plain/gone")
+    assert lines(named) == ["70\tplain/old/", "7\tplain/live", "100\tplain/gone"]
+    (total,) = objects(fs("du", "--versions", "-s", "--json"))
+    assert (total["size"], total["kept_bytes"], total["net_versions"], total["net_bytes"]) == (1962, 773, 6, 173)
+    assert fs("du", "--versions", "plain/go").returncode == 1
+    assert fs("keep", "--net-days", "0", "--yes").returncode == 0
+    assert lines(fs("du", "--versions", "plain")) == ["4\tplain/"]
+
+
+def test_du_counts_a_version_once_that_a_later_rule_shares_with_the_net(fs, client, plain):
+    client.keep("plain/")
+    client.write("plain/live", "x" * 8)
+    (usage,) = objects(fs("du", "--versions", "--json", "plain/live"))
+    assert (usage["size"], usage["kept_bytes"], usage["net_bytes"]) == (15, 4, 3)
+
+
+def test_du_shows_the_net_only_to_those_who_may_write(fs, client, plain, alone, monkeypatch):
+    with Client([alone], auth=("root", client.users.add("root", admin=[""]))) as root:
+        monkeypatch.setenv("QUINTET_TOKEN", root.users.add("anna", read=["plain/"], write=["plain/old/deep/"]))
+        root.users.remove("anyone")
+    monkeypatch.setenv("QUINTET_USER", "anna")
+    assert lines(fs("du", "--versions", "plain")) == ["40\tplain/old/deep/", "40\tplain/old/", "44\tplain/"]
+    assert fs("du", "--versions", "plain/gone").returncode == 1
 
 
 def test_ls_lists_each_deleted_file_once(fs, client):

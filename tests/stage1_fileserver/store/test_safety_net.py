@@ -21,12 +21,12 @@ from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import BEGINNING, DAY_US, FOREVER
 from fileserver.model.keeping.undo import UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
-from fileserver.model.queries import ListChanges
+from fileserver.model.queries import ListAllVersions, ListChanges
 from fileserver.model.versions import SAFETY_NET_SINCE
 from fileserver.store.formats.snapshot_chunks import NET, NET_CREATIONS, NET_HORIZON, BadSnapshot
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries import net_excess
-from fileserver.store.queries.listings import readable_versions
+from fileserver.store.queries.listings import net_versions, readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo.lister import Lister
 from fileserver.store.tables.history.history import History
@@ -77,6 +77,16 @@ def test_a_deleted_file_returns_with_its_attributes_and_ttl(store):
     at(store, 5000, c.propose(Revert(b"a", 1)))
     file = store.lookup(b"a")
     assert (file.content, file.attributes, file.exptime(store.clock_us)) == (b"one", (("mode", "600"),), 8000)
+
+
+def test_its_versions_are_listed_for_writers_unless_a_rule_has_them_too(store):
+    def listed(writable):
+        versions = net_versions(store, (b"",), ListAllVersions(9, only_net=True), b"", writable)
+        return [(each.name, each.file.version) for each in versions if each]
+
+    at(store, 0, *writes(b"a", 2), c.delete(b"a"), *writes(b"s/b", 2), keep(), c.write(b"s/b"))
+    assert listed((b"",)) == [(b"a", 2), (b"a", 1), (b"s/b", 4)]
+    assert (listed((b"s/",)), listed(())) == ([(b"s/b", 4)], [])
 
 
 def test_appends_patches_and_renames_share_their_content(store):

@@ -29,6 +29,7 @@ REQUESTS = {
     b"versions": b"versions other",
     b"version": b"version other 5",
     b"all-versions": b"all-versions 5 0 0 other 9 other",
+    b"net-versions": b"net-versions 5 other 9 other",
     b"past": b"past 5 5 0 other other",
     b"instant": b"instant 5 0 1 other",
     b"rules": b"rules other",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Final, TypeAlias
 
@@ -20,7 +20,7 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.units import short_size
 from fileserver.client import Client, ClientError, NoSuchFileError
-from fileserver.client.history.all_versions import file_versions, folder_versions, has_versions
+from fileserver.client.history.all_versions import file_versions, folder_versions
 from fileserver.client.session import expect, pages_in, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import Metadata
@@ -31,33 +31,37 @@ from fileserver.model.queries import ListFiles, Stat
 
 _FEW_FILES: Final = 32
 """Folders with fewer files are listed in one batch."""
-_Item: TypeAlias = tuple[Name, int, bool]
-"""A name, a size, and whether that is of a kept version."""
+_Item: TypeAlias = tuple[Name, int, VersionKind]
+"""A name, a size, and the kind of that version. Those in the safety net are `VersionKind.RECENT`."""
 _Found: TypeAlias = tuple[Name, Iterable[_Item]] | None
 """A file's name or a folder's prefix, with its items; None if there is neither."""
 
 
 @attrs.define
 class _Usage:
-    """The sizes include those of kept versions."""
+    """The size includes the versions that retention rules and the safety net keep."""
 
     size_bytes: int = 0
     files: int = 0
     kept_bytes: int = 0
     kept_versions: int = 0
+    net_bytes: int = 0
+    net_versions: int = 0
 
     def add(self, other: _Usage) -> None:
         self.size_bytes += other.size_bytes
         self.files += other.files
         self.kept_bytes += other.kept_bytes
         self.kept_versions += other.kept_versions
+        self.net_bytes += other.net_bytes
+        self.net_versions += other.net_versions
 
 
 @click.command(cls=FileCommand)
 @click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
 @click.option("-s", "--summarize", is_flag=True, help="Show only the total of each FOLDER.")
 @click.option("-d", "--max-depth", type=PlainNumber(), metavar="N", help="Show only N levels of folders below FOLDER.")
-@click.option("--versions", "with_versions", is_flag=True, help="Include kept versions, also those of deleted files.")
+@click.option("--versions", "with_versions", is_flag=True, help="Include earlier versions and deleted files.")
 @HUMAN_READABLE
 @JSON
 @click.pass_obj
@@ -74,13 +78,18 @@ def du(
 
     Each line shows a folder's total size in bytes, a tab, and its name. The grand total comes last. Without FOLDER, it
     covers the whole cluster, shown as ''. As with quotas, a copy counts in full even though it shares the original's
-    content. With --versions, each kept version counts in full too, so the total can exceed what keep shows.
+    content.
+
+    --versions adds the versions that retention rules keep, and those in the safety net if you may write them; --json
+    tells the two apart. Each version counts in full, so the total can exceed what keep shows.
     """
 
     def show(name: Name, usage: _Usage) -> None:
         if as_json:
-            kept = {"kept_versions": usage.kept_versions, "kept_bytes": usage.kept_bytes} if with_versions else {}
-            print_json(name=name, path=path_of(name), size=usage.size_bytes, files=usage.files, **kept)
+            kept = {"kept_versions": usage.kept_versions, "kept_bytes": usage.kept_bytes}
+            in_net = {"net_versions": usage.net_versions, "net_bytes": usage.net_bytes}
+            earlier = kept | in_net if with_versions else {}
+            print_json(name=name, path=path_of(name), size=usage.size_bytes, files=usage.files, **earlier)
         else:
             sys.stdout.buffer.write(f"{short_size(usage.size_bytes) if is_short else usage.size_bytes}\t".encode())
             print_line(shown(name.decode()) or "''")
@@ -90,9 +99,11 @@ def du(
         arguments = folders or [""]
         if with_versions:
             from fileserver.cli.fs_commands.past_names import find_past_name  # noqa: PLC0415 - it takes time
+            from fileserver.client.history.losses import active_net  # noqa: PLC0415
 
             names = [find_past_name(client, each) if each else b"" for each in arguments]
-            results: Iterable[_Found] = (_with_versions(client, name) for name in names)
+            has_net = run(active_net(client.session)) is not None
+            results: Iterable[_Found] = (_with_versions(client, name, has_net=has_net) for name in names)
         else:
             names = [find_name(client, each) if each else b"" for each in arguments]
             results = _current(client, names)
@@ -126,9 +137,9 @@ def _current(client: Client, names: Sequence[Name]) -> Iterator[_Found]:
         elif isinstance(reply, ClientError):
             raise reply
         elif name in stats:
-            yield name, [(name, expect(Metadata, reply).file.size, False)]
+            yield name, [(name, expect(Metadata, reply).file.size, VersionKind.CURRENT)]
         elif len(samples[name]) < _FEW_FILES:
-            yield prefixes[name], [(each, file.size, False) for each, file in samples[name]]
+            yield prefixes[name], [(each, file.size, VersionKind.CURRENT) for each, file in samples[name]]
         else:
             yield prefixes[name], _all_files(client, prefixes[name])
 
@@ -137,20 +148,30 @@ def _all_files(client: Client, prefix: Name) -> Iterator[_Item]:
     with run(client.session.download(ListFiles(prefix))) as listing:
         for page in pages_of(listing):
             for name, file in page.files:
-                yield name, file.size, False
+                yield name, file.size, VersionKind.CURRENT
 
 
-def _with_versions(client: Client, name: Name) -> _Found:
+def _with_versions(client: Client, name: Name, *, has_net: bool) -> _Found:
     prefix = name and with_slash(name)
-    if not name or has_versions(client.session, prefix):
-        return prefix, _items_of(folder_versions(client.session, prefix))
-    versions = file_versions(client.session, name)
+    if not is_too_long(prefix):
+        items = _items_of(folder_versions, client, prefix, has_net=has_net)
+        if items is not None or not name:
+            return prefix, items or ()
+    items = _items_of(file_versions, client, name, has_net=has_net)
+    return None if items is None else (name, items)
+
+
+def _items_of(
+    list_versions: Callable[..., Iterator[Version]], client: Client, name: Name, *, has_net: bool
+) -> Iterator[_Item] | None:
+    """Return the items of a file or a folder; None if it has no version and no tombstone."""
+    versions = list_versions(client.session, name)
+    if has_net:
+        versions = chain(versions, list_versions(client.session, name, only_net=True))
     first = next(versions, None)
-    return None if first is None else (name, _items_of(chain([first], versions)))
-
-
-def _items_of(versions: Iterable[Version]) -> Iterator[_Item]:
-    return ((each.name, each.file.size, each.kind is VersionKind.KEPT) for each in versions if not each.is_deletion)
+    if first is None:
+        return None
+    return ((each.name, each.file.size, each.kind) for each in chain([first], versions) if not each.is_deletion)
 
 
 def _add_up(top: Name, items: Iterable[_Item], max_depth: int | None) -> list[tuple[Name, _Usage]]:
@@ -166,11 +187,14 @@ def _by_parent(items: Iterable[_Item]) -> Iterator[tuple[Name, _Usage]]:
     """Add up consecutive items that are directly in one folder, so that they visit the folders above together."""
     for parent, siblings in groupby(items, lambda item: up_to_slash(item[0])):
         usage = _Usage()
-        for name, size_bytes, is_kept in siblings:
+        for name, size_bytes, kind in siblings:
             usage.size_bytes += size_bytes
-            if is_kept:
+            if kind is VersionKind.KEPT:
                 usage.kept_bytes += size_bytes
                 usage.kept_versions += 1
+            elif kind is VersionKind.RECENT:
+                usage.net_bytes += size_bytes
+                usage.net_versions += 1
             elif name != parent:
                 usage.files += 1
         yield parent, usage

@@ -38,7 +38,7 @@ from fileserver.model.queries import (
 )
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.fates import Fates, has_fates
-from fileserver.store.queries.listings import all_versions, readable_versions
+from fileserver.store.queries.listings import all_versions, net_versions, readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.protected import with_retention_date
 from fileserver.store.queries.rule_changes import removed_by, rule_after
@@ -87,7 +87,8 @@ class KeptStreams:
         # A page without a start repeats its prefix there, which as a path may come after some of its files.
         is_whole = query.start == query.prefix and query.before == VERSION_MAX
         start = b"" if is_whole else query.start
-        with closing(all_versions(self._store, self._prefixes, query, start, rights.write)) as versions:
+        list_versions = net_versions if query.only_net else all_versions
+        with closing(list_versions(self._store, self._prefixes, query, start, rights.write)) as versions:
             yield from self._pages(versions, query.limit, with_fates=query.only_deleted)
         return None
 

@@ -28,6 +28,7 @@ NEVER_PUBLIC = [
     *(b"read b/pub/a 1", b"read b/pub/a @2", b"range b/pub/a 0 1 1", b"info b/pub/a 1", b"read b/pub/missing 0"),
     *(b"info-replaced b/pub/a", b"versions b/pub/a", b"version b/pub/a 1", b"all-versions 5 0 0 b/pub/ 9 b/pub/"),
     *(b"past 2 5 0 b/pub/ b/pub/", b"instant 2 0 1 b/pub/", b"rules b/pub/", b"bucket b/", b"entry 2"),
+    b"net-versions 5 b/pub/ 9 b/pub/",
     *(b"watch 0 b/pub/", b"follow 0 b/pub/", b"log 1 9 b/pub/", b"dump b/pub/", b"export b/pub/"),
     *(b"list", b"list b/", b"dir", b"uploads 5 b/pub/", b"parts b/pub/a id 5", b"users"),
     *(b"delete b/pub/a", b"touch b/pub/a 5", b"tag b/pub/a * 0\r\n\r\n", b"copy b/pub/a b/pub/b"),

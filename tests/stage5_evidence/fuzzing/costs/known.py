@@ -38,6 +38,7 @@ KNOWN_COSTS: Final = (
         "growth", "versions|log", "it scans up to two incomplete chunks of the history's index, of 4,096 changes"
     ),
     KnownCost("growth", "all-versions|http GET /deleted", "deleted files have no index; the search runs in slices"),
+    KnownCost("growth", "net-versions", "it skips deletions, and the versions that a rule has too, in slices"),
     KnownCost(
         "growth",
         "past|instant|revert-all|rules|rules-and-locks|lock-rule|object-lock",
