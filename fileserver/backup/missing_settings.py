@@ -39,7 +39,7 @@ _SKIPPED_FIELDS: Final[dict[type, str]] = {
     ConfiguredBucket: "bucket settings",
     Domain: "name",
     RevokedSecrets: "name hashes",
-    RuleGaps: "prefix gaps",
+    RuleGaps: "prefix gaps are_copied",
     FileGaps: "name gaps",
 }
 """The fields that a function below compares by their meaning, or that only record a cluster's own history."""

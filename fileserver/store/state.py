@@ -214,9 +214,12 @@ class State:
         restored_us = dict(sorted(self.restored_us.items()))
         return attrs.evolve(self.kept.rules.rule_set(), buckets=buckets, restored_us=restored_us)
 
-    def load_rules(self, rule_set: RuleSet) -> None:
+    def load_rules(self, rule_set: RuleSet, *, is_backup: bool = False) -> None:
         """Add the rules and settings of a snapshot or a backup."""
-        self.kept.rules.load(rule_set)
+        if is_backup:
+            self.kept.rules.import_rules(rule_set)
+        else:
+            self.kept.rules.load(rule_set)
         self.restored_us |= rule_set.restored_us
         for bucket, settings in rule_set.buckets.items():
             self.buckets.put(bucket, settings)

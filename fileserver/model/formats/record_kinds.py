@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.access.admissions import Admissions
 from fileserver.model.access.domain import Domain
@@ -19,12 +19,12 @@ from fileserver.model.copies.progress import ProgressRecord
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.keeping.rule_set import RuleSet
+from fileserver.model.keeping.rule_set import SKIPPED, RuleSet
 from fileserver.model.keeping.safety_net import NetSetting
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.schema import UnknownField, from_json, to_json
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.schema import Since, UnknownField, from_json, to_json
+from fileserver.model.versions import OWN_GAPS_SINCE, SUPPORTED_VERSION
 
 
 class BucketLifecycle(NamedTuple):
@@ -53,6 +53,8 @@ class RuleGaps(NamedTuple):
 
     prefix: Name
     gaps: tuple[Gap, ...]
+    are_copied: Annotated[bool, Since(OWN_GAPS_SINCE)] = False
+    """See `RuleSet.are_gaps_copied`."""
 
 
 class FileGaps(NamedTuple):
@@ -107,7 +109,7 @@ def records_of(rule_set: RuleSet) -> Iterator[object]:
     for bucket, settings in rule_set.buckets.items():
         yield ConfiguredBucket(bucket, settings)
     for prefix, gaps in _by_name(rule_set.rule_gaps):
-        yield RuleGaps(prefix, gaps)
+        yield RuleGaps(prefix, gaps, rule_set.are_gaps_copied and prefix != SKIPPED)
     for name, gaps in _by_name(rule_set.gaps):
         yield FileGaps(name, gaps)
 
@@ -120,6 +122,7 @@ def rule_set_among(records: Iterable[object]) -> RuleSet:
     buckets = {}
     rule_gaps: list[tuple[Name, Gap]] = []
     file_gaps: list[tuple[Name, Gap]] = []
+    are_gaps_copied = False
     for record in records:
         match record:
             case KeepRule():
@@ -132,9 +135,10 @@ def rule_set_among(records: Iterable[object]) -> RuleSet:
                 buckets[record.bucket] = record.settings
             case RuleGaps():
                 rule_gaps += [(record.prefix, gap) for gap in record.gaps]
+                are_gaps_copied |= record.are_copied
             case FileGaps():
                 file_gaps += [(record.name, gap) for gap in record.gaps]
-    return RuleSet(rules, lifecycles, file_gaps, rule_gaps, buckets, restored_us)
+    return RuleSet(rules, lifecycles, file_gaps, rule_gaps, buckets, restored_us, are_gaps_copied)
 
 
 def _by_name(gaps: Sequence[tuple[Name, Gap]]) -> Iterator[tuple[Name, tuple[Gap, ...]]]:

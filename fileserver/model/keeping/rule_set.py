@@ -37,6 +37,8 @@ class RuleSet:
     buckets: Mapping[Name, BucketSettings] = attrs.field(factory=dict)
     restored_us: Mapping[Name, int] = attrs.field(factory=dict)
     """When a restore has restarted the days of a bucket's lifecycle rules. Neither backups nor clients get this."""
+    are_gaps_copied: bool = False
+    """Whether narrower rules have their own copy of the `rule_gaps` that concern them. Otherwise they inherit all."""
 
     def __bool__(self) -> bool:
         return bool(self.rules or self.lifecycles or self.buckets or self.restored_us)
@@ -60,4 +62,5 @@ class RuleSet:
             rule_gaps=[gap for part in parts for gap in part.rule_gaps],
             buckets={bucket: settings for part in parts for bucket, settings in part.buckets.items()},
             restored_us={bucket: date_us for part in parts for bucket, date_us in part.restored_us.items()},
+            are_gaps_copied=any(part.are_gaps_copied for part in parts),
         )

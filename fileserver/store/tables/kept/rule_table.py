@@ -6,8 +6,9 @@ Theory of operation
     name, so that one busy file or one purge doesn't end the past of its neighbours. Older gaps count for all files of
     their rule, and those that are close together become one, which bounds their memory.
 
-    A narrower rule inherits these gaps, since they may be older than it. A protecting rule copies them once instead,
-    so that later losses outside its prefix can't hide its past.
+    These gaps may concern the files of a narrower rule that is added later. That rule copies them once, so that later
+    losses outside its prefix can't hide its past. Before cluster version 12, only protecting rules do so, and the
+    others *inherit* all gaps of the broader rules.
 """
 
 from __future__ import annotations
@@ -102,6 +103,7 @@ class RuleTable:
     _gaps: OrderedDict[Name, tuple[_Span, ...]] = attrs.field(factory=OrderedDict, init=False)
     """The file that has had no new one for longest comes first."""
     _rule_gaps: dict[Name, tuple[_Span, ...]] = attrs.field(factory=dict, init=False)
+    _inherits_gaps: bool = attrs.field(default=True, init=False)
     _prefixes: SortedList = attrs.field(factory=SortedList, init=False)
     _roots: list[Name] = attrs.field(factory=list, init=False)
     """The prefixes that begin with no other one, in order."""
@@ -113,11 +115,14 @@ class RuleTable:
         rules = [*map(self.by_prefix.__getitem__, self._prefixes)]
         gaps = [(name, gap) for name, own in self._gaps.items() for gap in _as_gaps(own)]
         rule_gaps = [(prefix, gap) for prefix, own in sorted(self._rule_gaps.items()) for gap in _as_gaps(own)]
-        return RuleSet(rules, dict(sorted(self.lifecycles.items())), gaps, rule_gaps)
+        are_copied = not self._inherits_gaps and any(prefix != SKIPPED for prefix in self._rule_gaps)
+        return RuleSet(rules, dict(sorted(self.lifecycles.items())), gaps, rule_gaps, are_gaps_copied=are_copied)
 
     def load(self, rule_set: RuleSet) -> None:
-        """Add what a snapshot or a backup has."""
+        """Add what a snapshot has, or a part of that."""
         self.revision += 1
+        if rule_set.are_gaps_copied:
+            self._inherits_gaps = False
         for rule in rule_set.rules:
             self.put(rule)
         for bucket, rules in rule_set.lifecycles.items():
@@ -129,6 +134,24 @@ class RuleTable:
                 self._rule_gaps[SKIPPED] = *self._rule_gaps.get(SKIPPED, ()), (*start, *end)
         for name, (start, end) in rule_set.gaps:
             self.add_gap(name, (*start, *end))
+
+    def import_rules(self, rule_set: RuleSet) -> None:
+        """Add what a backup has. Its gaps also concern the narrower rules that were here before."""
+        self.load(rule_set)
+        if not self._inherits_gaps:
+            complete = {rule.prefix for rule in rule_set.rules if rule_set.are_gaps_copied}
+            self._copy_gaps_to(prefix for prefix in self._prefixes if prefix not in complete)
+
+    def stop_inheriting(self) -> None:
+        """Give each rule a copy of the gaps that it has inherited so far."""
+        if self._inherits_gaps:
+            self._copy_gaps_to(self._prefixes)
+            self._inherits_gaps = False
+
+    def _copy_gaps_to(self, prefixes: Iterable[Name]) -> None:
+        inherited = {prefix: tuple(self._spans_up_to_protection(self.covering(prefix))) for prefix in prefixes}
+        for prefix, spans in inherited.items():
+            self._add_to_rule(prefix, spans)
 
     # Finding rules
 
@@ -204,8 +227,15 @@ class RuleTable:
 
     # Changing rules
 
+    def set_rule(self, rule: KeepRule) -> None:
+        """Change a rule, or add one with the gaps of the rule that has covered its files so far."""
+        is_copying = not self._inherits_gaps and rule.prefix not in self.by_prefix
+        spans = tuple(self._spans_of_first([*self.covering(rule.prefix)])) if is_copying else ()
+        self.put(rule)
+        self._add_to_rule(rule.prefix, spans)
+
     def put(self, rule: KeepRule) -> None:
-        """Add a rule, or replace the one with its prefix."""
+        """Add a rule, or replace the one with its prefix, and leave the gaps as they are."""
         prefix = rule.prefix
         self.revision += 1
         if prefix not in self.by_prefix:
@@ -222,8 +252,8 @@ class RuleTable:
 
     def set_protection(self, prefix: Name, protection: RuleProtection) -> None:
         """Replace the protection of a rule, which takes over the gaps that it has inherited so far."""
-        if prefix not in self.protected:
-            self._add_to_rule(prefix, tuple(self._spans_up_to_protection(self.covering(prefix))))
+        if self._inherits_gaps and prefix not in self.protected:
+            self._copy_gaps_to([prefix])
         self.put(self.by_prefix[prefix]._replace(protection=protection))
 
     def remove(self, rule: KeepRule) -> None:
@@ -286,7 +316,11 @@ class RuleTable:
     def _inherited_gaps(self, name: Name) -> list[Gap]:
         covering = [*self.covering(name)]
         gaps = [Gap(BEGINNING, rule.known_since) for rule in covering[:1]]
-        return gaps + _as_gaps(self._spans_up_to_protection(covering))
+        return gaps + _as_gaps(self._spans_of_first(covering))
+
+    def _spans_of_first(self, covering: Sequence[KeepRule]) -> Iterator[_Span]:
+        """Yield the nameless gaps that count for the narrowest of some rules."""
+        return self._spans_up_to_protection(covering if self._inherits_gaps else covering[:1])
 
     def _spans_up_to_protection(self, covering: Iterable[KeepRule]) -> Iterator[_Span]:
         for rule in covering:
