@@ -6,6 +6,7 @@ follows each file from rename to rename: back to where it was written, and on to
 
 Once a rename has left the history, the list knows it only from kept versions, which a file lacks under names that have
 no rule or were purged. Its other kept versions still have its identity, so a limited scan for that closes those gaps.
+The safety net is on almost everywhere, so its versions are scanned only if a file's trail has been lost.
 
 A purge is the way out of a full disk, so the search never fails. It reports whether it has seen everything.
 """
@@ -23,10 +24,11 @@ from typing import Final, TypeAlias
 from fileserver.client.errors import ClientError, DeniedError
 from fileserver.client.history.all_versions import PAGE_VERSIONS, folder_versions, readable_versions
 from fileserver.client.history.changes import read_part
+from fileserver.client.history.losses import active_net
 from fileserver.client.session import Session, rule_set_in, run
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
-from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.keeping.kept import UNRECORDED, Version, VersionKind
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, ListedChange
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListChanges, ListRules
@@ -161,23 +163,40 @@ class OtherNames:
         kept = self._limited(chain.from_iterable(folder_versions(self._session, prefix) for prefix in ruled))
         if self.is_scan_cut_short or any(each.is_moved for each in kept):
             self._note_recent(ruled, is_all_scanned=len(kept) < SCANNED_MAX)
-        if self.is_scan_cut_short:  # Temporary files are usually beside their file, and often named after it.
-            parent, slash, base = self._name.removesuffix(b"/").rpartition(b"/")
-            for prefix in filterfalse(is_too_long, (parent + slash + start for start in (b"." + base, base, b""))):
-                kept += self._limited(folder_versions(self._session, prefix))
+        if self.is_scan_cut_short:
+            kept += self._nearby(only_net=False)
+        if self.has_unknown_source or self.has_unknown_target or any(map(_is_only_in_history, own)):
+            kept += self._scan_net()
         for each in kept:
             identity, date_and_size = _marks(each.file)
             was_renamed = each.is_moved or each.file.renamed_us  # Files from one transaction share their date too.
             is_same = identity in self._purged or (was_renamed and date_and_size in self._purged)
-            if is_same and each.kind is VersionKind.KEPT and not self._is_purged(each.name):
+            if is_same and each.kind in _EARLIER and not self._is_purged(each.name):
                 self.found.add(each.name)
+
+    def _scan_net(self) -> list[Version]:
+        """Return some of the safety net's versions, and note those of a purged folder."""
+        if run(active_net(self._session)) is None:
+            return []
+        if self._folder is not None:
+            self._note_purged(self._limited(folder_versions(self._session, self._folder, only_net=True)))
+        found = self._limited(folder_versions(self._session, b"", only_net=True))
+        return found if len(found) < SCANNED_MAX else found + self._nearby(only_net=True)
+
+    def _nearby(self, *, only_net: bool) -> list[Version]:
+        """Return some versions beside the purged name. Temporary files are usually there, and often named after it."""
+        parent, slash, base = self._name.removesuffix(b"/").rpartition(b"/")
+        found = []
+        for prefix in filterfalse(is_too_long, (parent + slash + start for start in (b"." + base, base, b""))):
+            found += self._limited(folder_versions(self._session, prefix, only_net=only_net))
+        return found
 
     def _note_recent(self, ruled: tuple[Name, ...], *, is_all_scanned: bool) -> None:
         """Note the purged versions that only the history has. They show no rename, and a folder's list omits them."""
         names = sorted(name for name in self._listed_names if self._is_purged(name) and not name.startswith(ruled))
         self.has_untraced_version = len(names) > NAMES_MAX
         for name in names[:NAMES_MAX]:
-            dates = {each.file.modified_us for each in self._note_purged_file(name) if each.kind is VersionKind.RECENT}
+            dates = {each.file.modified_us for each in self._note_purged_file(name) if _is_only_in_history(each)}
             was_seen_written = dates <= self._listed_dates
             self.has_untraced_version |= not (was_seen_written or is_all_scanned)
 
@@ -196,6 +215,11 @@ class OtherNames:
             some += islice(versions, SCANNED_MAX)
         self.is_scan_cut_short |= len(some) == SCANNED_MAX
         return some
+
+
+def _is_only_in_history(version: Version) -> bool:
+    """The safety net's versions have the same kind, but record their TTL, and whether they were renamed."""
+    return version.kind is VersionKind.RECENT and version.ttl_seconds == UNRECORDED
 
 
 def _marks(file: File) -> tuple[int, tuple[int, int]]:

@@ -8,6 +8,7 @@ from fileserver.client import Client, NotAppliedError
 from fileserver.client.history import log, other_names
 from fileserver.client.session import run
 from tests.support.programs import invoke
+from tests.support.store.net import net_days
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -110,6 +111,7 @@ def test_a_failed_list_of_renames_counts_as_incomplete(client):
 @pytest.mark.parametrize(("prefix", "is_named"), [("conf/", True), ("z/", True), ("other/", False)])
 def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file(prefix, is_named):
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        run(client.session.call(net_days(0)))
         for folder in "a-busy/", "conf/", "z/":
             client.keep(folder)
         client.write(f"{prefix}draft", "leaked")
@@ -127,6 +129,7 @@ def test_a_search_that_is_cut_short_fails_only_the_purge_of_a_renamed_file(prefi
 @pytest.mark.parametrize("is_large", [False, True])
 def test_a_forgotten_rename_out_of_a_rule_is_not_passed_over(is_large):
     with server_without_raft(history_bytes=50_000) as server, Client(server.servers) as client:
+        run(client.session.call(net_days(0)))
         client.keep("z/")
         if is_large:
             client.keep("a-busy/")
@@ -160,6 +163,7 @@ def test_a_backup_beside_the_file_is_found_among_many_kept_versions():
 
 def test_the_search_ends_if_a_file_has_come_back_from_a_name_without_a_rule():
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        run(client.session.call(net_days(0)))
         client.keep("kept/")
         client.write("kept/a", "leaked")
         for name, target in pairwise(("kept/a", "kept/b", "away", "kept/b")):
@@ -206,3 +210,29 @@ def test_the_newest_events_are_found_across_requests(client):
     session = CountingSession(client.session)
     assert [each.version for each in run(log.newest_events(session, b"", 1))] == [last]
     assert session.items < last
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.parametrize("recursive", [False, True])
+def test_a_renamed_copy_is_found_in_the_safety_net(monkeypatch, recursive, is_large):
+    monkeypatch.setattr(other_names, "SCANNED_MAX", 100)
+    with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        client.write("conf/password", "leaked")
+        client.rename("conf/password", "conf~" if recursive else "conf/password~")
+        for name in "conf~", "conf/password~", "conf/password", "unrelated":
+            client.write(name, "clean")
+            client.write(name, "still clean")
+        if is_large:
+            churn(client)
+        name, found = (b"conf", b"conf~") if recursive else (b"conf/password", b"conf/password~")
+        assert search(client.session, name, recursive=recursive) == ([found], True)
+
+
+def test_a_source_is_found_in_the_safety_net_behind_a_name_that_was_purged():
+    with server_without_raft(history_bytes=0) as server, Client(server.servers) as client:
+        client.write("draft", "leaked")
+        client.rename("draft", "between")
+        client.rename("between", "password")
+        client.write("password", "clean")
+        client.purge("between")
+        assert search(client.session, b"password") == ([b"draft"], True)
