@@ -13,10 +13,8 @@ from html import escape
 
 import attrs
 
-from fileserver.server.backend.differences import REPORT_KIND
-from fileserver.server.resources.headroom import HEADROOM_KIND
 from lab.simulation.checks.requests import Request
-from lab.simulation.trace import describe_message, describe_request
+from lab.simulation.trace import REPORTS, describe_message, describe_request
 from lab.simulation.watcher import Watcher
 from lab.torture.network.shapes import Links
 from raftnode.attachments import ApplicationMessage
@@ -402,7 +400,7 @@ def _kind_and_words(data: bytes) -> tuple[str, str]:
     match message:
         case Committed() | DateReport():
             kind = "heartbeats"
-        case ApplicationMessage() if message.kind in (REPORT_KIND, HEADROOM_KIND):
+        case ApplicationMessage() if message.kind in REPORTS:
             kind = "heartbeats"
         case AppendEntries():
             kind = "entries" if message.entries else "heartbeats"

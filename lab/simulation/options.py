@@ -274,7 +274,7 @@ class RunOptions:
     history_changes: int = CHANGES_MIN
     """How many of the last changes they know in any case."""
     net_age_us: int = 0
-    """Turns the safety net on. No seed does, since the model can't tell what a revert or a purge then returns."""
+    """How long the safety net keeps a version; 0 turns it off."""
     max_file_bytes: int = MAX_FILE_BYTES_DEFAULT
     state_checked_every: int = 1
     """The state is compared at every index that this divides. Reading it completes writes that the store has put off,

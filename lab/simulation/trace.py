@@ -15,6 +15,7 @@ from fileserver.model.queries import ListFiles, Log, ReadEntry
 from fileserver.server.backend.differences import REPORT_KIND
 from fileserver.server.blobs.messages import BlobAhead, BlobBundle, BlobList, decode
 from fileserver.server.resources.headroom import HEADROOM_KIND
+from fileserver.server.resources.net_budget import NET_BUDGET_KIND
 from lab.simulation.checks.requests import Request, bytes_in
 from lab.simulation.clients.line_protocol import encode
 from lab.simulation.watcher import Watcher
@@ -134,6 +135,8 @@ def _client(request: Request) -> str:
 
 
 _CONTENT_SHOWN_MAX = 20
+REPORTS = {REPORT_KIND: "digests", HEADROOM_KIND: "memory and disk space", NET_BUDGET_KIND: "the safety net's limits"}
+"""The application's messages that aren't about blobs."""
 
 
 def describe(message: bytes) -> str:
@@ -238,10 +241,8 @@ def _(message: ProposalStatus) -> str:
 
 @describe_message.register
 def _(message: ApplicationMessage) -> str:
-    if message.kind == REPORT_KIND:
-        return "digests"
-    if message.kind == HEADROOM_KIND:
-        return "memory and disk space"
+    if message.kind in REPORTS:
+        return REPORTS[message.kind]
     about = decode(message)
     if isinstance(about, BlobAhead):
         return f"the first blob of staging {about.staging.number} in session {about.staging.session}"

@@ -7,7 +7,8 @@ Throughout a run, the simulator checks that:
   history, attributes, permissions, quotas and multipart uploads.
 * With the option ``keepers``, which a quarter of the seeds have, all servers keep exactly the model's versions, and
   remove each one when it is due. The past is shown exactly, or refused because part of it is gone.
-* With the option ``net-age-us``, all servers agree on what the safety net holds, and keep its blobs.
+* All servers agree on what the safety net holds, and keep its blobs. A version comes back from it exactly, and never
+  after a purge.
 * Rules keep all data, whether or not the model agrees. With the option ``marks``, clients append to locks and marked
   data, and patch, copy, rename, touch and overwrite them.
 * With the option ``publishers``, tags and the settings of buckets are the same everywhere, and an unauthenticated

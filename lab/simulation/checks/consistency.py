@@ -163,17 +163,17 @@ class ConsistencyChecker:
             if self._results.get(index) != found:
                 raise Violation(f"entry {index}: another server came to other results")
             return
-        applied = self.replayed(index, clock_us, session, payload, len(found))
+        applied = self.replayed(index, clock_us, session, payload, found)
         for command, result in zip(applied, found, strict=True):
             if (command.receipt or command.outcome) != result:
                 raise Violation(f"entry {index}: {command} led to {result!r}")
 
     def replayed(
-        self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None
+        self, index: int, clock_us: int, session: int, payload: bytes, reported: Sequence[object]
     ) -> list[Applied]:
         """Compute what a batch leads to."""
         self._is_next(index, clock_us)
-        applied = self.model.apply(index, clock_us, session, payload, count)
+        applied = self.model.apply(index, clock_us, session, payload, reported)
         self._retention.note(applied)
         self._results[index] = [command.receipt or command.outcome for command in applied]
         for command in applied:

@@ -2,8 +2,8 @@
 
 It follows the documentation and ignores speed. This module executes entries and proposals: expiry, retries,
 permissions, quotas and stagings. The state is in ``model_state``, and the commands are in ``writing``, ``renaming``,
-``reverting``, ``purging``, ``multipart``, ``locking`` and ``protecting``. ``marks`` says which versions are locks.
-They all describe today's behaviour.
+``reverting``, ``purging``, ``multipart``, ``locking`` and ``protecting``. ``marks`` says which versions are locks,
+and ``net`` which ones the safety net may have. They all describe today's behaviour.
 
 It shares only the model's types and the decoding of batches with the product. Simulated servers check that each batch
 decodes to what they have put into it, and the consistency checker compares that with what clients have sent.
@@ -12,8 +12,9 @@ decodes to what they have put into it, and the consistency checker compares that
 from __future__ import annotations
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from io import BytesIO
+from itertools import repeat
 from typing import TypeAlias
 
 import attrs
@@ -131,13 +132,18 @@ class FilesModel(ModelState):
         self._note_moment()
 
     def _keep(self, effect: Effect, since: int, clock_us: int) -> None:
+        self.last_ttls[effect.old.version] = effect.ttl
+        if effect.only_times:
+            self.retimed[effect.old.version] = effect.version
         if self.kept.is_unkept_lock(effect.name, effect.old):
             self.kept.note_lock_gone(effect.name, effect.old.version)
         if seen := self.kept.without_locks(effect):
             self.kept.record(seen, since, clock_us)
 
-    def apply(self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None) -> list[Applied]:
-        """Execute a batch, and return the outcome of each proposal. Those after ``count`` are postponed."""
+    def apply(
+        self, index: int, clock_us: int, session: int, payload: bytes, reported: Sequence[object] | None = None
+    ) -> list[Applied]:
+        """Execute a batch, and return the outcome of each proposal. Those without a report are postponed."""
         self.advance(index, clock_us)
         proposals, date_us = batch_in(payload)
         if payload:  # A withdrawn batch only advances the clock.
@@ -145,7 +151,8 @@ class FilesModel(ModelState):
         if self.date_us and not self.first_date_us:
             self.first_date_us = self.date_us
             self.first_date_index = index
-        applied = [self._execute(session, self._with_upload(session, each)) for each in proposals[:count]]
+        pairs = zip(proposals, repeat(None) if reported is None else reported, strict=False)
+        applied = [self._execute(session, self._with_upload(session, each), result) for each, result in pairs]
         if self.uploads is not self._past_uploads[-1][1]:
             self._past_uploads.append((index, self.uploads))
         self._note_moment()
@@ -180,12 +187,13 @@ class FilesModel(ModelState):
         commands = tuple(replace(command, content=read(size)) if size else command for command, size in shares)
         return attrs.evolve(proposal, commands=commands, staged=None)
 
-    def _execute(self, session: int, proposal: Proposal) -> Applied:
+    def _execute(self, session: int, proposal: Proposal, reported: object) -> Applied:
         author = proposal.author or ANONYMOUS
         once = proposal.once
         client = author.name if author.credential or not self.users.credentials else b""
         is_copy_step = any(isinstance(command, c.CopyStep) for command in proposal.commands)
         self.draft = Draft(self.version + 1, client, author.credential, proposal.keeps_access, is_copy_step)
+        self.draft.reported = reported
         user = author.name if author.credential else b""
         key = (user, once.client if once else b"")
         version = self.version
@@ -246,7 +254,8 @@ class FilesModel(ModelState):
         outcome: int | Error = 0
         position = 0
         self.draft.commands = proposal.commands
-        for position, command in enumerate(proposal.commands):  # noqa: B007 - it is needed afterwards
+        for position, command in enumerate(proposal.commands):
+            self.draft.position = position
             self.draft.command = command
             outcome = self._run(session, command)
             outcome = self.draft.broken_lock or outcome

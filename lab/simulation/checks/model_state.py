@@ -112,6 +112,10 @@ class Draft:
     command: Command | None = None
     """The one that is being executed; None while files expire."""
     commands: Sequence[Command] = ()
+    position: int = 0
+    """That of `command` in `commands`."""
+    reported: object = None
+    """The server's result, from which only the safety net's part is taken; see :mod:`lab.simulation.checks.net`."""
     broken_lock: Error | None = None
     """The refusal for the first held lock that it has changed without being allowed to."""
     effects: list[Effect] = attrs.Factory(list)
@@ -169,6 +173,10 @@ class ModelState:
         """By version: the next change of its file, and its content."""
         self.last_states: dict[int, FileState] = {}
         """How each of these versions was at its end. Tags and flags can change without a new version."""
+        self.last_ttls: dict[int, int] = {}
+        """The seconds that each of these versions gets if it comes back, 0 for ever."""
+        self.retimed: dict[int, int] = {}
+        """By version: the next one, if that has changed only its times. The two are kept as one."""
         self.links: set[int] = set()
         """The changes that have copied or renamed a file."""
         self.moved: dict[int, int] = {}

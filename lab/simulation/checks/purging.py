@@ -6,6 +6,7 @@ from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION
 from fileserver.model.errors import NOT_FOUND, Error, Invalid, Reason
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, VersionKind
+from lab.simulation.checks import net
 from lab.simulation.checks.kept import Entry
 from lab.simulation.checks.model_state import ModelState
 from lab.simulation.checks.requests import Violation
@@ -29,6 +30,7 @@ def purge(model: ModelState, command: c.Purge) -> int | Error:
         if len(found) < PURGED_AT_ONCE:
             _erase(model, names, 1, model.version)
     else:
+        names = [name]
         entry = kept.find(name, command.version)
         version = entry.version if entry else command.version
         if version and version == model.past[name][-1].version:
@@ -41,7 +43,7 @@ def purge(model: ModelState, command: c.Purge) -> int | Error:
         erase_one(model, name, entry, command.version)
     for each in found:
         kept.purge(*each)
-    return len(found)
+    return net.count_purged(model, {*names}, len(found))
 
 
 def remove_if_due(model: ModelState, name: bytes, version: int) -> None:

@@ -8,7 +8,7 @@ from fileserver.model import commands as c
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import VersionKind
-from lab.simulation.checks import locking, writing
+from lab.simulation.checks import locking, net, writing
 from lab.simulation.checks.file_state import NEVER_WAS, FileState
 from lab.simulation.checks.model_state import ModelState, Moment
 from lab.simulation.checks.requests import unescaped
@@ -21,6 +21,8 @@ def copy_version(model: ModelState, command: c.Revert | c.CopyVersion) -> int | 
     if current.version != command.version and name in model.draft.undo:
         _, current = model.draft.undo[name]  # What the transaction has replaced isn't kept yet, but can be used.
     file = model.kept.version_of(name, command.version, current)
+    if file is None and isinstance(command, c.Revert):
+        file = net.version_of(model, name, command.version)
     if file is None:
         return NOT_FOUND
     now = model.past[name][-1]
@@ -140,7 +142,9 @@ def _reverted_deadline(model: ModelState, name: bytes, file: FileState) -> int:
     if just_removed and not just_removed.is_lock:
         return just_removed.deadline_us
     entry = model.kept.find(name, file.version)
-    return model.deadline(entry.ttl) if entry and entry.file else file.deadline_us
+    if entry and entry.file:
+        return model.deadline(entry.ttl)
+    return model.deadline(model.last_ttls[file.version]) if file.version in model.last_ttls else file.deadline_us
 
 
 def _was_lock(model: ModelState, name: bytes, file: FileState) -> bool:

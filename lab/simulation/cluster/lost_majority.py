@@ -70,7 +70,7 @@ def recover(environment: Environment, survivor: SimulatedServer, rng: Random) ->
     log = *log, *between, new
     if environment.options.old_majority:
         environment.abandoned[environment.cluster] = Abandoned(environment.loop.now_us, environment.consistency.fork())
-    continue_from(log, environment.consistency)
+    continue_from(log, environment.consistency, environment.options.net_age_us)
     environment.locks = LockChecker(environment.consistency, environment.load.names.lock)
     environment.cluster = Cluster((environment.config.server(survivor.server_id),), log)
     survivor.enter(environment.cluster, new.cluster_id)

@@ -20,7 +20,6 @@ import attrs
 from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.model.commands import Proposal, Result
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.differences import REPORT_KIND
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine, served_versions
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
@@ -32,7 +31,6 @@ from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.eraser import Eraser
-from fileserver.server.resources.headroom import HEADROOM_KIND
 from fileserver.server.resources.indexer import index_history
 from fileserver.server.resources.net_trimmer import net_trimmer_for
 from fileserver.server.resources.pruner import pruner_for
@@ -64,6 +62,7 @@ from lab.simulation.cluster.turns import Turns
 from lab.simulation.cluster.wall_clocks import WallClocks
 from lab.simulation.environment import Cluster, Environment, config_of
 from lab.simulation.options import FaultKind, RunOptions
+from lab.simulation.trace import REPORTS
 from raftnode.attachments import ApplicationMessage
 from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.network import codec, handshake
@@ -944,7 +943,7 @@ class SimulatedServer:
         """Check a message, and hand it to the network."""
         environment = self.environment
         decoded = codec.decode(message).message
-        if isinstance(decoded, ApplicationMessage) and decoded.kind not in (REPORT_KIND, HEADROOM_KIND):
+        if isinstance(decoded, ApplicationMessage) and decoded.kind not in REPORTS:
             self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
         elif isinstance(decoded, Message):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)

@@ -21,6 +21,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import attrs
 
 from fileserver.model.content.blobs import BLOB_BYTES_MAX
+from fileserver.model.keeping.safety_net import DEFAULT_AGE_US
 from lab.simulation.cluster.simulated_disk import Survival
 from lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, BadLink, FaultKind, Load, RunOptions
 from lab.sites import Sites
@@ -89,6 +90,9 @@ FIRST_SEED_WITH_UNDOERS: Final = 100
 WEBHOOKS: Final = 0.2
 FIRST_SEED_WITH_WEBHOOKS: Final = 100
 """In this share of the runs without thousands of files, from this seed on, programs change webhook records."""
+NET_AGES_US: Final = (DEFAULT_AGE_US, DEFAULT_AGE_US, DEFAULT_AGE_US, 20_000_000, 3_000_000, 0)
+FIRST_SEED_WITH_NET: Final = 100
+"""From this seed on, the safety net has one of these ages. The short ones pass during a run."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers stay at the previous cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -370,6 +374,8 @@ def draw(seed: int) -> Scenario:
     options = attrs.evolve(options, released_only=Random(f"released only {seed}").random() < RELEASED_ONLY)
     packs_files = seed >= FIRST_SEED_WITH_PACKING and Random(f"packing {seed}").random() < PACKING
     options = _with_full_disks(attrs.evolve(options, packs_files=packs_files), seed)
+    if seed >= FIRST_SEED_WITH_NET:
+        options = attrs.evolve(options, net_age_us=Random(f"safety net {seed}").choice(NET_AGES_US))
     load = attrs.evolve(load, tunnel=Random(f"tunnel {seed}").random() < 0.5)
     if Random(f"standbys {seed}").random() < STANDBYS and not load.initial_files:
         load = attrs.evolve(load, standbys=1)

@@ -34,7 +34,7 @@ USUAL = settings.parse(
     "programs=0 followers=0 lockers=0 memcached=0 careless=0 verifiers=0 uploaders=0 keepers=0 publishers=0 "
     "mounts=0 cached-mounts=0 old-servers=0.0 shared=0.0 corner-cases=no old-majority=no tunnel=no standbys=0 "
     "released-only=no updaters=0 services=0 sites=none racers=0 keyed=0 protectors=0 bandwidth=none bad-links=none "
-    "marks=0.0 undoers=0 fills-disks=no fails-minority=no"
+    "marks=0.0 undoers=0 fills-disks=no fails-minority=no net-age-us=0"
 )
 """The conditions of all runs that look for a bug. Each bug changes a few of them, so that it shows soon."""
 

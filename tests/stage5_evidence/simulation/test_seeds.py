@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.full, pytest.mark.computing]
 SECOND_US = 1_000_000
 AS_FOUND = settings.parse(
     "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0 "
-    "keyed=0 marks=0 undoers=0 bandwidth=none bad-links=none"
+    "keyed=0 marks=0 undoers=0 bandwidth=none bad-links=none net-age-us=0"
 )
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 
@@ -155,8 +155,7 @@ def test_undos_among_the_clients_and_faults_of_a_seed(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", first(2, range(1_000, 1_012)))
 def test_the_safety_net_among_the_clients_and_faults_of_a_seed(seed: int) -> None:
-    others = "keepers=0 protectors=0 undoers=0 updaters=0 fills-disks=no fails-minority=no bad-links=none"
-    values = settings.parse(f"net-age-us=3000000 {others}")
+    values = settings.parse("net-age-us=3000000 keepers=2 undoers=1 initial-files=0 released-only=no bad-links=none")
     outcome = run(Trial(seed=seed, duration_us=20 * SECOND_US, values=values))
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
