@@ -103,6 +103,10 @@ class Reason(Enum):
         "an interruption could lose the earlier content of {}, which this undo pushes out of the history, "
         "so run it on the command line, where quintet-fs undo saves a copy first"
     )
+    UNDO_TOO_LARGE = (
+        "nothing was changed, because an undo takes at most 500 files and 16 MiB from the history, or one larger file; "
+        "the history still has the others, such as {}, so repeat quintet-fs undo with --skip-unknown until it is done"
+    )
     BAD_KEY = "a key has 16 to 128 printable ASCII characters, and the user anyone can't have one"
     BAD_USER = "these aren't the settings of a user, or the name is reserved"
     DECEPTIVE_NAME = "the name could be taken for another: leave out invisible characters, and use one alphabet"

@@ -29,8 +29,8 @@ _LIMITS = {
     },
     "fs": {"client.operations.PAGE_FILES": 2},
     "cp": {"cli.fs_commands.files.bulk_job.TRANSACTION_FILES": 2},
-    "revert": {"client.undo.applying.BATCH_FILES": 2},
-    "undo": {"client.undo.applying.BATCH_FILES": 2},
+    "revert": {"client.undo.batches.BATCH_FILES": 2},
+    "undo": {"client.undo.batches.BATCH_FILES": 2},
     "restore": {"backup.batches.BATCH_FILES": 2, "backup.partial.writing._BATCH_FILES": 2},
     "copy": {
         "backup.standby.sending.CHUNK_FILES": 2,

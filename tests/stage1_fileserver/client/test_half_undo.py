@@ -9,11 +9,12 @@ import pytest
 from fileserver.client import Client, DataLossError
 from fileserver.client.history.changes import Mistake
 from fileserver.client.session import run
-from fileserver.client.undo import applying
+from fileserver.client.undo import batches
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.planning import plan_undo
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import RuleState
+from tests.support.net import turn_off_net
 from tests.support.programs import invoke
 from tests.support.without_raft import server_without_raft
 
@@ -26,6 +27,7 @@ HISTORY_BYTES = 1_000_000
 @pytest.fixture(scope="module")
 def server():
     with server_without_raft(history_bytes=HISTORY_BYTES) as running:
+        turn_off_net(running.servers[0])
         yield running
 
 
@@ -228,7 +230,8 @@ def test_an_excluded_file_does_not_count_as_skipped(files, top, undo):
 
 @pytest.mark.parametrize("batch_files", [1, 500])
 def test_copies_stay_if_an_original_s_name_is_taken_during_the_undo(files, top, monkeypatch, batch_files):
-    monkeypatch.setattr(applying, "BATCH_FILES", batch_files)
+    files.keep(f"{top}old/")  # The history supplies only one batch.
+    monkeypatch.setattr(batches, "BATCH_FILES", batch_files)
     photos, since = store(files, top, 3, 10)
     move_as_s3_does(files, top, photos)
     plan = run(plan_undo(files.session, Mistake(top.encode(), since)))

@@ -123,7 +123,7 @@ async def test_a_file_is_followed_by_its_identity(client: Client) -> None:
         add_line("log.1", identity)
         info = client.info("log.1")
         assert (info.version, info.identity, info.attributes) == (7, identity, {"lines": "1", "mode": "0600"})
-        assert [each.identity for each in client.versions("log.1")] == [identity, 0]  # Nobody has seen 6.
+        assert [each.identity for each in client.versions("log.1")] == [identity, 0, 0]
         client.copy("log.1", "folder/copy")
         assert [each.identity for each in client.dir()] == [0, 5, identity]
         assert client.update("log.1", bytes.upper) == client.info("log.1").identity

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import BadRequestError, Client, GoneError, LockLostError, OutcomeUnknownError, UnknownPastError
-from fileserver.client.undo import applying
+from fileserver.client.undo import applying, batches
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.archive import entries_for
 from fileserver.model.names import name_of
@@ -36,14 +36,14 @@ def temporary(monkeypatch, tmp_path):
 
 
 @pytest.fixture
-def server():
+def server(released_only):
     with server_without_raft(history_bytes=16_000) as running:
         yield running
 
 
 @pytest.fixture
 def client(server, temporary, monkeypatch):
-    monkeypatch.setattr(applying, "BATCH_FILES", 2)
+    monkeypatch.setattr(batches, "BATCH_FILES", 2)
     with Client(server.servers) as client:
         yield client
 
@@ -116,9 +116,9 @@ def test_the_archive_stays_if_a_batch_may_have_been_applied(client, temporary, m
         assert {name: archive.extractfile(f"files/{name}").read() for name in FILES} == FILES
 
 
-@pytest.mark.parametrize("batch_bytes", [applying.BATCH_BYTES, 100], ids=["in-memory", "streamed"])
+@pytest.mark.parametrize("batch_bytes", [batches.BATCH_BYTES, 100], ids=["in-memory", "streamed"])
 def test_the_advice_recovers_all_files_except_those_changed_meanwhile(server, client, monkeypatch, batch_bytes):
-    monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
+    monkeypatch.setattr(batches, "BATCH_BYTES", batch_bytes)
     client.write("top/replaced", "good")
     client.write("top/session", "token", expires_in_seconds=1000)
     since = delete_by_mistake(client)

@@ -15,7 +15,7 @@ import pytest
 from fileserver.cli.fs_commands.files import revert
 from fileserver.client import LockHeldError, OutcomeUnknownError
 from fileserver.client.history import mount_locks
-from fileserver.client.undo import applying
+from fileserver.client.undo import applying, batches
 from fileserver.model.errors import Reason
 from tests.support.programs import invoke
 
@@ -50,7 +50,7 @@ def assert_refused(done, folder):
 
 @pytest.mark.parametrize("options", [(), ("--exclude", "*-shm")])
 def test_a_revert_of_only_the_log_waits_for_the_database(database, fs, b, client, folder, options, monkeypatch):
-    for module in (applying, revert):
+    for module in (batches, revert):
         monkeypatch.setattr(module, "BATCH_FILES", 2)
     command = "revert", "-r", folder, "--at", str(client.write(f"{folder}mark", b"")), *options
     for name in "abc":
@@ -129,7 +129,7 @@ def test_a_database_that_is_opened_during_a_revert_stays_whole(a, client, folder
         return await mount_locks.patiently(*arguments)
 
     monkeypatch.setattr(applying, "patiently", open_first)
-    monkeypatch.setattr(applying, "BATCH_FILES", 3)
+    monkeypatch.setattr(batches, "BATCH_FILES", 3)
     refusal = pytest.raises(error, match="the mount of")
     with closing(sqlite3.connect(a / "db", isolation_level=None)) as late, refusal:
         client.revert_all(folder, then, exclude="mark")

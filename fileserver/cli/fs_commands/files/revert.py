@@ -45,7 +45,7 @@ from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import expect, run
-from fileserver.client.undo.applying import BATCH_FILES
+from fileserver.client.undo.batches import BATCH_FILES
 from fileserver.client.undo.inverse import find_transaction
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.client.undo.reverting import begin_batches, plan_revert, revert_at_once

@@ -46,7 +46,8 @@ from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import run
-from fileserver.client.undo.applying import BATCH_FILES, Undo
+from fileserver.client.undo.applying import Undo
+from fileserver.client.undo.batches import BATCH_FILES
 from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, UndoPlan, plan_undo
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
@@ -145,7 +146,9 @@ def undo(
             warn(_why_nothing(plan, mistake))
         if plan.conflicts and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)
-        if (plan.blocked or (plan.unknown and not skips_unknown)) and not dry_run:
+        if plan.postponed:
+            _report_postponed(plan)
+        if (plan.blocked or plan.postponed or (plan.unknown and not skips_unknown)) and not dry_run:
             sys.exit(Exit.PARTLY_DONE)
 
 
@@ -173,6 +176,11 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
 def _report_buckets(plan: UndoPlan) -> None:
     if plan.deleted_buckets:
         warn(f"{shown(describe_files(plan.deleted_buckets), sys.stderr)}: {LOST_SETTINGS}")
+
+
+def _report_postponed(plan: UndoPlan) -> None:
+    files = shown(describe_files(plan.postponed), sys.stderr)
+    warn(f"left for the next run, because only so much can come from the history at once: {files}; run this again")
 
 
 def _program(cluster: ClusterAccess) -> str:

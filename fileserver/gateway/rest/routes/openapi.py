@@ -541,6 +541,7 @@ _UNDONE: Final = _object(
     **_LEFT_OUT,
     **_NOTES,
     unknown=_UNKNOWN,
+    postponed={**_WHOLE, "description": "how many `skipped` files the next request with `skip_unknown` continues with"},
     plan=_object(
         {
             "brought_back": {**_TEXTS, "description": "the deleted files that a dry run would bring back"},

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from fileserver.client.undo.applying import BATCH_FILES
+from fileserver.client.undo.batches import BATCH_FILES
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from tests.support.gateway import MAX_FILE_BYTES, Answer, Web, alone, web_next_to
 
