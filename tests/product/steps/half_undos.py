@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from fileserver.client import GoneError, NoSuchFileError
-from tests.product.model import require
+from tests.product.model import PARTLY_DONE, require
 from tests.product.steps import step
 from tests.product.steps.bounds import separate_folder
 from tests.product.steps.files import check_way
@@ -44,10 +44,12 @@ def _through_s3(world, method, *paths, data=None):
 
 
 @contextmanager
-def _moved_files(world, sizes, *, has_rule, replaces=False):
+def _moved_files(world, sizes, *, has_rule, replaces=False, has_net=False):
     """Write files, and move them through S3. The retention rule covers only the copies."""
     check_way(world, "s3")
     with separate_folder(world) as folder:
+        if not has_net:
+            world.manage("keep", folder, "--leave-out")
         if has_rule:
             world.manage("keep", f"{folder}new/")
         contents = [world.data(size) for size in sizes]
@@ -66,12 +68,23 @@ def _moved_files(world, sizes, *, has_rule, replaces=False):
         if has_rule:
             world.manage("keep", f"{folder}new/", "--off")
             world.manage("purge", "-r", f"{folder}new/")
+        if not has_net:
+            world.manage("keep", folder, "--off")
 
 
 def _read(world, path, version=None):
     with suppress(NoSuchFileError, GoneError):
         return world.admin(world.here).read(as_path(path), version=version).content
     return None
+
+
+def _undo_what_is_known(world, move):
+    """Repeat an undo for as long as it postpones files, since the history supplies only a few at once."""
+    for _ in range(2 * len(move.copies)):
+        result = world.fs("undo", move.folder, "--since", move.since, "--skip-unknown")
+        if result.status != PARTLY_DONE:
+            break
+    return result
 
 
 def _check_content(world, move, result, *, has_rule):
@@ -92,20 +105,28 @@ def _check_content(world, move, result, *, has_rule):
 def undo_move_beyond_history(world, sizes, has_rule):
     """Two of the files exceed the history of either cluster, and many medium ones push changes out of the main one."""
     with _moved_files(world, sizes, has_rule=has_rule) as move:
-        words = "undo", move.folder, "--since", move.since
-        refusal = world.fs(*words)
+        refusal = world.fs("undo", move.folder, "--since", move.since)
         require(refusal.status and "--skip-unknown" in refusal.errors, "an unknown past doesn't stop the undo")
         for _ in range(2):  # By the repetition, the undo's own changes have pushed more out of the history.
-            result = world.fs(*words, "--skip-unknown")
-            _check_content(world, move, result, has_rule=has_rule)
+            _check_content(world, move, _undo_what_is_known(world, move), has_rule=has_rule)
+
+
+@step("undo", weight=0.3, way=("fs", "client", "async", "http"), replaces=(False, True))
+def undo_move_from_the_net(world, way, replaces):
+    """The safety net has the files that exceed the history, so nothing is skipped."""
+    with _moved_files(world, (9, 160_000, 160_000, 5000), has_rule=False, replaces=replaces, has_net=True) as move:
+        mistake = Mistake("", move.since, None, by="", only_deletes=False)
+        require(not run_undo(world, way, move.folder, mistake, skips_changed=False).status, "the undo has failed")
+        for original, copy in move.copies.items():
+            require(_read(world, original) == copy.content, f"{original} isn't back")
+            require(_read(world, copy.path) != copy.content, f"{copy.path} is still there")
 
 
 @step("undo", weight=0.2)
 def undo_move_over_small_files(world):
     """The history still has what the move has replaced, but not the large files that it has moved."""
     with _moved_files(world, (160_000, 9, 160_000), has_rule=False, replaces=True) as move:
-        result = world.fs("undo", move.folder, "--since", move.since, "--skip-unknown")
-        _check_content(world, move, result, has_rule=False)
+        _check_content(world, move, _undo_what_is_known(world, move), has_rule=False)
 
 
 @step("undo", weight=0.3, way=("fs", "client", "async", "http"))
@@ -120,7 +141,7 @@ def undo_only_the_target_of_a_move(world, way):
 @step("undo", weight=0.3, way=("fs", "client", "async", "http"), has_rule=(False, True))
 def undo_move_from_reused_name(world, way, has_rule):
     """After the move, somebody writes another file under the name of an original."""
-    with _moved_files(world, (9, 9), has_rule=has_rule) as move:
+    with _moved_files(world, (9, 9), has_rule=has_rule, has_net=True) as move:
         _through_s3(world, "write", f"{move.folder}old/0", data=world.data(9))
         mistake = Mistake("", move.since, move.until, by="", only_deletes=False)
         refusal = run_undo(world, way, move.folder, mistake, skips_changed=False)
