@@ -21,6 +21,7 @@ from fileserver.client.history import removals
 from fileserver.client.undo import applying
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from tests.support.mounts import Mounted, require_mounts
+from tests.support.net import turn_off_net
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
 
@@ -111,6 +112,18 @@ def connections():
 @pytest.fixture
 def scene(connections, tmp_path):
     return Scene(*connections, tmp_path)
+
+
+@pytest.fixture(scope="module")
+def connections_without_net():
+    with connected() as parts:
+        turn_off_net(parts[0].address())
+        yield parts
+
+
+@pytest.fixture
+def scene_without_net(connections_without_net, tmp_path):
+    return Scene(*connections_without_net, tmp_path)
 
 
 def copy_earlier_version(it):
@@ -442,7 +455,18 @@ def test_a_revert_from_the_history(scene, way):
 
 
 @pytest.mark.parametrize("way", FILE_REVERTS)
-def test_a_revert_says_when_the_history_lacks_the_ttl(scene, way, caplog):
+def test_a_revert_takes_the_ttl_from_the_safety_net(scene, way):
+    scene.a = f"no-rule/{scene.a}"
+    scene.old = scene.client.write(scene.a, "1", expires_in_seconds=TTL)
+    scene.client.write(scene.a, "2")
+    scene.client.delete(scene.a)
+    scene.do(way)
+    assert 0 < scene.client.stat(scene.a).expires_in_seconds <= TTL
+
+
+@pytest.mark.parametrize("way", FILE_REVERTS)
+def test_a_revert_says_when_the_history_lacks_the_ttl(scene_without_net, way, caplog):
+    scene = scene_without_net
     scene.a = f"no-rule/{scene.a}"
     scene.old = scene.client.write(scene.a, "1", expires_in_seconds=TTL)
     scene.client.write(scene.a, "2")
@@ -610,7 +634,8 @@ def test_a_deadline_that_was_removed_before_the_chosen_date_is_no_news(scene, ca
 
 @pytest.mark.parametrize("way", [*FILE_REVERTS, *FOLDER_REVERTS])
 @pytest.mark.parametrize("change", [Client.delete, lambda client, name: client.write(name, "2", keep_expiry=True)])
-def test_a_revert_says_when_it_leaves_a_deadline_that_nothing_dates(scene, way, change, caplog):
+def test_a_revert_says_when_it_leaves_a_deadline_that_nothing_dates(scene_without_net, way, change, caplog):
+    scene = scene_without_net
     while True:  # The rule must begin at that version, but another test's file may expire in between.
         scene.folder = f"late-{scene.folder}"
         scene.a = f"{scene.folder}a"

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from fileserver.client import BadRequestError, Client
+from tests.support.net import turn_off_net
 from tests.support.programs import one_line, typed
 
 
@@ -29,7 +30,8 @@ def test_a_dry_run_counts_and_changes_nothing(fs, client):
 
 
 @pytest.mark.parametrize("line", ["other/ --off", "other/ --leave-out", "shop/ --days=30 --lock"])
-def test_a_dry_run_fails_like_the_change(fs, client, line):
+def test_a_dry_run_fails_like_the_change(alone, fs, client, line):
+    turn_off_net(alone)  # With it, any folder can be left out.
     client.keep("shop/cache/", versions=1)
     assert one_line(fs("keep", *line.split(), "--dry-run")) == one_line(fs("keep", *line.split()))
 

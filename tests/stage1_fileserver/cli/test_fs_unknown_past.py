@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client, UnknownPastError
+from tests.support.net import turn_off_net
 
 
 @pytest.fixture
@@ -143,7 +144,8 @@ def test_files_stay_even_if_there_are_too_many_to_remember_their_names(do, clien
     assert contents(client, "many") == {"file": b"good", "tmp/0": b"bad"}
 
 
-def test_leaving_out_needs_a_rule_and_shortens_no_limit(do, client):
+def test_leaving_out_needs_a_rule_and_shortens_no_limit(alone, do, client):
+    turn_off_net(alone)
     assert "no rule covers" in do("keep left/tmp/ --leave-out", 1)[1]
     client.keep("left/", days=30)
     client.keep("left/tmp/", days=1, versions=2)

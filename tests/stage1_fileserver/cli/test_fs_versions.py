@@ -18,6 +18,7 @@ from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from tests.support.client_kinds import KINDS, clients_of
 from tests.support.deployment.guides import examples
+from tests.support.net import turn_off_net
 from tests.support.programs import one_line
 
 
@@ -314,7 +315,8 @@ def test_purge_names_the_old_place_of_a_moved_folder(fs, ok, client):
     assert (done.returncode, b"rename" in done.stderr) == (0, False)
 
 
-def test_purge_of_a_folder_without_a_rule_mentions_the_history(fs, client):
+def test_purge_of_a_folder_without_a_rule_mentions_the_history(alone, fs, client):
+    turn_off_net(alone)
     client.write("unruled/a", "password")
     client.delete("unruled/a")
     assert b"all that the history had" in fs("purge", "-r", "unruled").stderr

@@ -10,6 +10,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
+from tests.support.net import turn_off_net
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.full
@@ -67,11 +68,20 @@ def roll_over(cluster):
                     changes.write(f"sessions/{number}", "x" * 50)
 
 
-@pytest.mark.parametrize("has_rule", [False, True])
+@pytest.fixture(scope="module")
+def cluster_without_net():
+    with testing.cluster(history_bytes=100_000) as cluster:
+        turn_off_net(cluster.address())
+        yield cluster
+
+
+@pytest.mark.parametrize("keeper", ["history", "net", "rule"])
 @pytest.mark.parametrize("rolls_over", [False, True])
-def test_log_and_a_dry_run_agree(cluster, has_rule, rolls_over):
+def test_log_and_a_dry_run_agree(request, keeper, rolls_over):
+    cluster = request.getfixturevalue("cluster_without_net" if keeper == "history" else "cluster")
+    has_rule = keeper == "rule"
     rng = Random(f"{has_rule} {rolls_over}")
-    folder = f"{has_rule}-{rolls_over}/"
+    folder = f"{keeper}-{rolls_over}/"
     if has_rule:
         fs(cluster, "keep", folder)
     files = {}
@@ -91,7 +101,7 @@ def test_log_and_a_dry_run_agree(cluster, has_rule, rolls_over):
         over_http = get_log(cluster, prefix=folder, **options)
         listed = [each["version"] for each in logged(log)]
         assert listed == [each["version"] for each in over_http["changes"]]
-        if rolls_over and not has_rule and first < made[20].version:
+        if rolls_over and keeper == "history" and first < made[20].version:
             assert f"complete only from version {over_http['known_since']['version']}".encode() in log.stderr
             assert b"isn't completely known" in dry_run.stderr
             continue

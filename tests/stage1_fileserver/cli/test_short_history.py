@@ -8,6 +8,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client, NoSuchFileError
+from tests.support.net import turn_off_net
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.full
@@ -16,6 +17,7 @@ pytestmark = pytest.mark.full
 @pytest.fixture
 def cluster():
     with testing.cluster(history_bytes=10_000) as cluster:
+        turn_off_net(cluster.address())
         yield cluster
 
 

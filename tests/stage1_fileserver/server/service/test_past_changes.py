@@ -81,6 +81,7 @@ def test_what_is_gone() -> None:
     """Contents go first, then the changes themselves. A file's present version can always be read."""
     client = Client()
     client.backend.store.history = History(2 * PIECE_BYTES, changes_min=2)
+    client.asks(b"set-net 0\n")
     client.backend.apply(Write(b"old", b"content"))
     for _ in range(3):
         client.backend.apply(Write(b"x", b"x" * PIECE_BYTES))

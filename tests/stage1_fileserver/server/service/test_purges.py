@@ -113,5 +113,5 @@ def test_the_last_of_several_rounds_purges_the_history():
     client = Client()
     client.asks(LEAK + CLEAN + b"keep 1 0 0 s/\n")
     client.backend.apply(*[Write(b"s/a", b"")] * 500)
-    assert client.asks(b"purge * 0 s/a\n" * 2) == b"OK 500\r\nOK 0\r\n"
+    assert client.asks(b"purge * 0 s/a\n" * 2) == b"OK 500\r\nOK 1\r\n"  # The safety net has the secret.
     assert SECRET not in saved(client)
