@@ -120,6 +120,9 @@ class State:
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
+    def __attrs_post_init__(self) -> None:
+        self.kept.on_excess = self.net.forget_excess
+
     @property
     def now(self) -> Instant:
         """The last version, and the date of the last batch."""

@@ -138,7 +138,7 @@ def listed(store, since, name, **options):
 def disturb(random, store, clock_us):
     """Change rules, trim the net or purge. None of that takes a version."""
     prefix = random.choice((b"a/", b"a/b/", b""))
-    limits = random.choice(({}, {}, {"seconds": 10}, {"seconds": 100}))
+    limits = random.choice(({}, {}, {"seconds": 10}, {"seconds": 100}, {"versions": 1}))
     state = random.choice((KEEPING, KEEPING, ENDED, ENDED, SUSPENDED))
     action = random.randrange(6)
     if action < 3:
@@ -197,6 +197,25 @@ def test_each_plan_equals_the_one_under_a_rule_or_leaves_the_file_alone(disturbs
                 is_short_lived = has_expired_unnoticed(with_net, with_rule, name, version)
                 assert version < scope.known_since.version or is_short_lived, seed
     assert min(total["equal"], total["left alone"]) > 100
+
+
+def test_the_net_holds_no_version_that_a_limit_has_removed():
+    removed = 0
+    for seed in SEEDS:
+        random = Random(seed)
+        store = bare_store()
+        for step in range(1, 13):
+            run_everywhere([store], step * 61 * c.SECOND_US, *random_batch(random, skips=False))
+        current = {name: file.version for name in NAMES if (file := store.lookup(name))}
+        run_everywhere([store], store.clock_us, keep(b"", versions=random.randint(1, 2)))
+        for step in range(13, 40):
+            run_everywhere([store], step * 61 * c.SECOND_US, *random_batch(random, skips=True))
+        for name, version in current.items():
+            if not store.kept.find(name, version) and getattr(store.lookup(name), "version", 0) != version:
+                removed += 1
+                assert not store.net.rows.find(name, version), seed
+        check_invariants(store)
+    assert removed > 10
 
 
 def seen_by_s3_quotas_and_backups(store):

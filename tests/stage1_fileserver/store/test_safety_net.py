@@ -336,3 +336,17 @@ def test_a_version_that_got_new_times_under_a_rule_leaves_the_net_too(store, rem
     at(store, 1, c.propose(removal))
     assert held(store, b"s/a") == [b"first"]
     assert b"secret" not in b"".join(store.snapshot())
+
+
+@pytest.mark.parametrize("wrap", [lambda each: each, c.together], ids=["shortcut", "general path"])
+def test_a_version_from_before_a_rule_leaves_the_net_when_it_exceeds_the_limit(store, wrap):
+    at(store, 0, c.write(b"s/a", b"first"), c.write(b"s/a", b"second"), keep(versions=1))
+    at(store, 1, *map(wrap, writes(b"s/a", 2)))
+    assert held(store, b"s/a") == [b"first"]
+    assert store.net.horizons.of_file(b"s/a") == (3, TODAY_US + c.SECOND_US)
+
+
+def test_a_temporary_file_from_before_a_rule_leaves_the_net_with_its_saved_version(store):
+    at(store, 0, c.write(b"s/a"), c.write(b"s/tmp", b"one"), c.append(b"s/tmp", b"two"), keep(versions=1))
+    at(store, 1, c.rename(b"s/tmp", b"s/a"), *writes(b"s/a", 2))
+    assert b"onetwo" not in held(store, b"s/tmp")

@@ -32,10 +32,10 @@ from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.versions import SAFETY_NET_SINCE
 from fileserver.store.meter import Meter
 from fileserver.store.tables.kept.file_change import FileChange
-from fileserver.store.tables.kept.leaf import UNTIL_US, VERSION
+from fileserver.store.tables.kept.leaf import ID, UNTIL_US, VERSION
 from fileserver.store.tables.kept.locks import is_unkept_lock, without_locks
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT, Row
-from fileserver.store.tables.kept.row_index import Place
+from fileserver.store.tables.kept.row_index import Place, RowIndex
 from fileserver.store.tables.kept.rule_table import RuleTable
 from fileserver.store.tables.net.horizons import Horizons
 from fileserver.store.tables.net.rows import KEEP_ALL, NetRows
@@ -245,6 +245,18 @@ class SafetyNet:
         """Remove a version that the net shares with a rule, if it does."""
         if self.rows.rows and (row := self.rows.find(name, version)):
             self.remove(row)
+
+    def forget_copy(self, ruled: Row) -> None:
+        """Remove the net's copy of a rule's row. It has the earlier number if the file got new times under the rule."""
+        for version in dict.fromkeys((ruled.id, ruled.version)):
+            if self.rows.rows and (row := self.rows.find(ruled.name, version)):
+                # The shortcut gives a whole run of writes to the rules first, so the copy may not have ended yet.
+                self.remove(row._replace(until=ruled.until, until_us=ruled.until_us) if ruled.until else row)
+
+    def forget_excess(self, index: RowIndex, place: Place) -> None:
+        """Remove the copy of a version that exceeds its rule's limit. Only a version from before the rule has one."""
+        if self.rows.rows and index.number_at(place, ID) <= self.settled.version:
+            self.forget_copy(index.row_at(place))
 
     def note_unkept_change(self, name: Name, now: Instant) -> None:
         """Note that a file has changed behind the net's back. `forget` must have removed its current row."""
