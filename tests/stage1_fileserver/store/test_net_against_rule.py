@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from fileserver.model.access.users import ALL_RIGHTS, Author
+from fileserver.model.access.users import ALL_RIGHTS, Author, Rights
 from fileserver.model.commands import ANY_VERSION, DeleteVersion, Patch, Purge, SetAttributes, Write
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
@@ -216,6 +216,24 @@ def test_the_net_holds_no_version_that_a_limit_has_removed():
                 assert not store.net.rows.find(name, version), seed
         check_invariants(store)
     assert removed > 10
+
+
+def seen_by_reader(store, since, name, options):
+    rights = Rights((b"",), (), ())
+    lister = Lister(store, ListChanges(since, name=name, **options), (name,), rights, (store.clock_us, store.date_us))
+    return [*filter(None, lister.changes())], lister.scope, planned(store, since, name, rights, **options)
+
+
+@pytest.mark.parametrize("history_bytes", [0, 1 << 20])
+def test_a_reader_gets_the_same_plans_and_lists_without_the_net(history_bytes):
+    for seed in SEEDS:
+        random = Random(seed)
+        stores = [c.new_store(History(limit_bytes=history_bytes), has_net=has_net) for has_net in (True, False)]
+        run_everywhere(stores, 0, keep(b"a/"))
+        for step in range(1, 40):
+            run_everywhere(stores, step * 9 * c.SECOND_US, *random_batch(random, skips=False))
+            query = random_query(random, stores[0])
+            assert seen_by_reader(stores[0], *query) == seen_by_reader(stores[1], *query), seed
 
 
 def seen_by_s3_quotas_and_backups(store):

@@ -19,7 +19,7 @@ from fileserver.model.commands import (
 from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Invalid, Reason
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import BEGINNING, DAY_US, FOREVER
-from fileserver.model.keeping.undo import UndoVerdict
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import ListAllVersions, ListChanges
 from fileserver.model.versions import SAFETY_NET_SINCE
@@ -350,3 +350,14 @@ def test_a_temporary_file_from_before_a_rule_leaves_the_net_with_its_saved_versi
     at(store, 0, c.write(b"s/a"), c.write(b"s/tmp", b"one"), c.append(b"s/tmp", b"two"), keep(versions=1))
     at(store, 1, c.rename(b"s/tmp", b"s/a"), *writes(b"s/a", 2))
     assert b"onetwo" not in held(store, b"s/tmp")
+
+
+@pytest.mark.parametrize(
+    ("writable", "other"), [((b"s/", b"t/"), b"t/a"), ((b"s/",), UNKNOWN_SOURCE), ((), UNKNOWN_SOURCE)]
+)
+def test_only_writers_learn_a_name_that_only_the_net_has(store, writable, other):
+    at(store, 0, keep(), c.write(b"t/a"), c.rename(b"t/a", b"s/a"), c.rename(b"s/a", b"t/a"), c.delete(b"t/a"))
+    rights = Rights((b"",), writable, ())
+    lister = Lister(store, ListChanges(1, name=b"s/"), (b"s/",), rights, (store.clock_us, store.date_us))
+    assert [each.other_name for each in lister.changes() if each] == [other, other]
+    assert planned(store, 2, b"s/", rights, until=3)[0][b"s/a"].sources == (other,)

@@ -17,7 +17,7 @@ from fileserver.model.attributes.metadata_table import COPY, LASTING_ATTRIBUTES,
 from fileserver.model.content.contents import Content
 from fileserver.model.files import Attributes, File, Name, merged_attributes
 from fileserver.store.content.medium import is_equal
-from fileserver.store.queries.undo.period import FileStep
+from fileserver.store.queries.undo.period import FileStep, Period
 from fileserver.store.queries.undo.timeline import Detour
 from fileserver.store.state import State
 from fileserver.store.tables.history import search
@@ -45,12 +45,13 @@ class Likeness(Enum):
     """The two states differ at most in content that the server would have to read from disk."""
 
 
-def find_earlier(state: State, name: Name, step: FileStep) -> Earlier | None:
+def find_earlier(state: State, name: Name, step: FileStep, period: Period) -> Earlier | None:
     """Return the version that a change has replaced; None if there was none, or it is gone."""
     version = step.before
     if version in (0, LOST_VERSION):
         return None
-    row = state.table_with(name, version).find(name, version)
+    table = state.table_with(name, version) if period.sees_net(name) else state.kept
+    row = table.find(name, version)
     if row is not None and row.flags & KEPT:
         return Earlier(row.file(), row)
     history = state.history
@@ -100,19 +101,20 @@ def _restorable(attributes: Attributes) -> Attributes:
     return attributes_after(COPY, attributes)
 
 
-def condition_for(state: State, name: Name, detour: Detour, first: FileStep, undoer: bytes) -> tuple[int, ...] | None:
+def condition_for(state: State, name: Name, detour: Detour, first: FileStep, period: Period) -> tuple[int, ...] | None:
     """Return None if a detour has to stay, `HARMLESS`, or an entry for `Reversal.assumed_copies`."""
     last = detour.last
     origins = [first] if detour.following is not None else []  # Otherwise the file simply needs nothing.
+    undoer = period.query.undoer or b""
     if last.author == undoer and last.began.version != detour.first.began.version:
         origins.append(detour.departure)
     if not last.after:
         return HARMLESS if any(not each.before for each in origins) else None
-    end = _end_of(state, name, detour)
+    end = _end_of(state, name, detour, period)
     if end is None:
         return None
     unread = []
-    for earlier in filter(None, (find_earlier(state, name, each) for each in origins)):
+    for earlier in filter(None, (find_earlier(state, name, each, period) for each in origins)):
         likeness = compare(state, name, earlier, end, may_be_undo=True)
         if likeness is Likeness.SAME:
             return HARMLESS
@@ -121,10 +123,10 @@ def condition_for(state: State, name: Name, detour: Detour, first: FileStep, und
     return (last.after, *unread) if unread else None
 
 
-def _end_of(state: State, name: Name, detour: Detour) -> Earlier | None:
+def _end_of(state: State, name: Name, detour: Detour, period: Period) -> Earlier | None:
     """Return the version that a detour has left. The caller has checked that the timeline ends with the current one."""
     if detour.following is not None:
-        return find_earlier(state, name, detour.following)
+        return find_earlier(state, name, detour.following, period)
     current = state.table.get(name)
     assert current is not None, "the last step has left a file"
     return Earlier(current, None)

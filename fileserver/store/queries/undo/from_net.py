@@ -127,7 +127,7 @@ class NetSteps:
         lacks_start = later is not None and later.flags & UNRECORDED_START
         lacks_end = ended is not None and ended.flags & UNRECORDED_END
         if ended is not None and later is not None and ended.until == later.since and not lacks_start:
-            yield step_of(self._state, ended, later)
+            yield step_of(self._state, ended, later, self._period)
             return
 
         self._check_gaps(row, later)
@@ -141,7 +141,7 @@ class NetSteps:
         if later is not None and lacks_start:
             yield FileStep(later.began, b"", LOST_VERSION, later.version)
         elif later is not None:
-            yield step_of(self._state, None, later)
+            yield step_of(self._state, None, later, self._period)
         if ended is not None and not lacks_end:  # A lock has replaced the version, or the next row has been removed.
             self.is_complete &= period.query.by is None or not period.contains(start)
             yield FileStep(start, b"", ended.version, 0)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import attrs
 
+from fileserver.model.access.users import is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, Instant
 from fileserver.model.queries import PreviewUndo
@@ -44,6 +45,12 @@ class Period:
     """Unless the period begins at a date: the first version of its first transaction."""
     now: int
     """The store's version when the query arrived. Later changes never count, however long the search takes."""
+    writable: tuple[Name, ...]
+    """The prefixes for which the client may use the safety net."""
+
+    def sees_net(self, name: Name) -> bool:
+        """Return whether the client may use the safety net for a file, or for all files with a prefix."""
+        return is_within(name, self.writable)
 
     def begins_after(self, instant: Instant) -> bool:
         """Return whether a transaction was too early."""

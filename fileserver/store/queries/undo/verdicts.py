@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import Enum, auto
 from operator import attrgetter
 
@@ -23,11 +24,12 @@ from fileserver.store.queries.undo.detours import (
     find_earlier,
 )
 from fileserver.store.queries.undo.from_history import instant_of
-from fileserver.store.queries.undo.from_rows import has_gap_after
+from fileserver.store.queries.undo.from_rows import has_gap_after, visible_tables
 from fileserver.store.queries.undo.period import Period
 from fileserver.store.queries.undo.timeline import DETOURS_MAX, Timeline
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import TOMBSTONE
+from fileserver.store.tables.kept.version_table import VersionTable
 
 
 class _Deadline(Enum):
@@ -50,7 +52,7 @@ def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Rever
         sources=timeline.sources,
         is_interleaved=timeline.is_interleaved,
     )
-    earlier = find_earlier(state, name, first)
+    earlier = find_earlier(state, name, first, period)
     if first.before and earlier is None:
         return reversal._replace(verdict=UndoVerdict.UNKNOWN)
     if earlier is not None and earlier.row is not None and is_lock(earlier.file, earlier.row.ttl_seconds):
@@ -91,7 +93,7 @@ def _with_conflict(
         return changed
     assumed = []
     for detour in reversed(timeline.detours):
-        condition = condition_for(state, reversal.name, detour, first, period.query.undoer or b"")
+        condition = condition_for(state, reversal.name, detour, first, period)
         if condition is None:
             return changed._replace(changed_by=detour.first.author)
         if condition != HARMLESS:
@@ -126,7 +128,7 @@ def _bringing_back(
         may_set_attributes = reversal.needs_upload and not period.query.is_strict
         if may_set_attributes and (changes := access_changes(state, name, earlier, current)):
             reversal = reversal._replace(needs_upload=False, uploaded_bytes=0, attribute_changes=changes)
-    if _stays_expired(state, name, earlier, timeline, had_deadline):
+    if _stays_expired(visible_tables(state, name, period), name, earlier, timeline, had_deadline):
         return reversal._replace(verdict=UndoVerdict.EXPIRED)
     if current is not None:
         if current.deadline_us:
@@ -195,18 +197,20 @@ def _ttl_in_history(state: State, earlier: Earlier, timeline: Timeline) -> int:
     return remaining_seconds(deadline_us, history.change(end.change).clock_us) if deadline_us else 0
 
 
-def _stays_expired(state: State, name: Name, earlier: Earlier, timeline: Timeline, had_deadline: _Deadline) -> bool:
+def _stays_expired(
+    tables: Sequence[VersionTable], name: Name, earlier: Earlier, timeline: Timeline, had_deadline: _Deadline
+) -> bool:
     """Return whether the earlier version has expired, or would have by now, through a deadline that it already had."""
     if earlier.row is not None:
         is_permanent = had_deadline is _Deadline.NO or earlier.row.ttl_seconds == FOREVER
-        return not is_permanent and EXPIRED_MARK in _removal_after(state, name, earlier.file.version)
+        return not is_permanent and EXPIRED_MARK in _removal_after(tables, name, earlier.file.version)
     removal = timeline.removal
     return removal is not None and removal.is_expiry and (removal is timeline.first or had_deadline is _Deadline.YES)
 
 
-def _removal_after(state: State, name: Name, version: int) -> Attributes:
+def _removal_after(tables: Sequence[VersionTable], name: Name, version: int) -> Attributes:
     """Return the attributes of a file's first tombstone after a version, whether a rule or the safety net has it."""
-    tombstones = filter(None, (table.index.next_of(name, version, TOMBSTONE) for table in state.version_tables))
+    tombstones = filter(None, (table.index.next_of(name, version, TOMBSTONE) for table in tables))
     first = min(tombstones, key=attrgetter("id"), default=None)
     return () if first is None else first.attributes
 
@@ -233,7 +237,7 @@ def _name_if_created_by_changes(state: State, file: File, period: Period) -> Nam
         return event.name if period.includes(instant_of(history, event), event.client) else None
     for table in state.version_tables:
         for _, name in table.former_names.renamed.by_identity.get(file.identity, ())[:1]:
-            row = table.find(name, file.identity)
+            row = table.find(name, file.identity) if table in visible_tables(state, name, period) else None
             if row is not None and period.includes(row.began, row.client):
                 return name
     return None
