@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import LineClient, change, connected, version_in
+from tests.support.net import turn_off_net
 
 MIB = 1 << 20
 HISTORY_BYTES = 2 * MIB
@@ -12,6 +13,7 @@ HISTORY_BYTES = 2 * MIB
 async def started(make_cluster: MakeCluster) -> ProcessCluster:
     cluster = make_cluster(1, history_bytes=HISTORY_BYTES, snapshot_log_bytes=MIB, **QUICK_ELECTIONS)
     await cluster.start()
+    turn_off_net(f"127.0.0.1:{cluster.port(1)}")
     return cluster
 
 

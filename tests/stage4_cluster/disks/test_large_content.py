@@ -33,6 +33,7 @@ from tests.support.clusters import (
 )
 from tests.support.disks.blobs import MIB, ON_DISK, blobs_of, check_files, fs, until_content
 from tests.support.line_client import connected
+from tests.support.net import turn_off_net
 from tests.support.operations.configuration import configure
 from tests.support.scraping import scrape
 
@@ -68,6 +69,7 @@ async def write_out_of_the_log(cluster: ProcessCluster, files: dict[str, bytes])
 async def test_more_content_than_memory_survives_and_deleting_frees_it(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, **ON_DISK)
     await cluster.start()
+    turn_off_net(f"127.0.0.1:{cluster.port(1)}")
     await write_out_of_the_log(cluster, FILES)
     files = FILES | {"last": noise(9, 300_000)}
     async with connected(cluster.port(2)) as client:
@@ -101,6 +103,7 @@ async def until_no_blobs(cluster: ProcessCluster) -> None:
 async def test_the_last_reply_of_a_dead_server_does_not_keep_deleted_content(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, **ON_DISK)
     await cluster.start()
+    turn_off_net(f"127.0.0.1:{cluster.port(1)}")
     with text_client(memcached_port(cluster, 3)) as client:  # Unlike a read, `gat` goes through the log.
         client.ask(set_request(b"large", FILES["file-0"]))
         assert FILES["file-0"] in client.ask(b"gat 100 large\r\n")
@@ -134,6 +137,7 @@ async def test_an_abandoned_upload_leaves_nothing(make_cluster: MakeCluster) -> 
 async def test_a_longer_history_does_not_bring_back_removed_content(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, **ON_DISK)
     await cluster.start()
+    turn_off_net(f"127.0.0.1:{cluster.port(1)}")
     await write_out_of_the_log(cluster, {"deleted": noise(1, 200_000)})
     await cluster.stop(1)
     configure(cluster, snapshot_log_bytes=64 * MIB)

@@ -8,7 +8,6 @@ import trio
 
 from fileserver.client import Client
 from tests.support.clusters import eventually
-from tests.support.programs import invoke
 
 MIB = 1 << 20
 DISK_BYTES = 200 * MIB
@@ -23,7 +22,6 @@ async def test_a_queue_on_the_tightest_disk_stays_below_the_ceiling_and_an_uploa
     mount(tightest, DISK_BYTES)
     await cluster.start()
     with Client([f"127.0.0.1:{cluster.port(1)}"], timeout_seconds=60) as client:
-        assert invoke("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "keep", "--net-days", "7").returncode == 0
         photo = os.urandom(MIB)
         version = client.write("photos/a", photo)
         client.delete("photos/a")

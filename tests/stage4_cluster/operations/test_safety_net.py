@@ -20,8 +20,7 @@ def servers():
 
 
 @pytest.fixture
-def client(servers, fs):
-    assert fs("keep", "--net-days", 7).returncode == 0
+def client(servers):
     with Client(servers.servers, name="anna") as own:
         yield own
 
