@@ -24,7 +24,7 @@ from fileserver.model.files import (
     PackedOrigin,
     parse_counter,
 )
-from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RetentionMode, RuleState
+from fileserver.model.keeping.kept import LATEST_ID, SUSPENDED_WITH_NET, At, Partly, RetentionMode
 from fileserver.model.locks.file_locks import is_lease
 from fileserver.model.names import is_forbidden, is_too_long
 
@@ -206,7 +206,7 @@ WHEN: Final = Field(
 )
 ID_OR_LATEST: Final = _or_star(VERSION, LATEST_ID)
 LIMIT_OR_SAME: Final = _or_star(_number("the limit"), SAME_LIMIT)
-RULE_STATE: Final = _number_between(0, int(max(RuleState)), "the state is not a whole number")
+RULE_STATE: Final = _number_between(0, SUSPENDED_WITH_NET, "the state is not a whole number")
 RETENTION_MODE: Final = _number_between(0, int(max(RetentionMode)), "the mode is not a whole number")
 PERIOD: Final = _number("the period")
 COUNT: Final = _number("the first byte or the count")

@@ -15,8 +15,13 @@ DEFAULT_AGE_US: Final = 7 * DAY_US
 
 
 def leaves_out(rule: KeepRule | None) -> bool:
-    """Return whether a rule is from ``keep --leave-out``, which always sets a limit. Suspending a bucket sets none."""
-    return rule is not None and rule.state is RuleState.SUSPENDED and bool(rule.age_us or rule.versions)
+    """Return whether a rule is from ``keep --leave-out``, which always sets a limit.
+
+    A bucket that was suspended with limits before cluster version 12 looks the same, and so counts as left out.
+    """
+    if rule is None or rule.state is not RuleState.SUSPENDED:
+        return False
+    return bool(rule.age_us or rule.versions) and not rule.ended
 
 
 class NetSetting(NamedTuple):

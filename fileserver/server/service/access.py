@@ -30,7 +30,7 @@ from fileserver.model.content.contents import bytes_of, is_loose
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.formats.settings import one_line_per_setting
-from fileserver.model.keeping.kept import RetentionMode, RuleState
+from fileserver.model.keeping.kept import RetentionMode, requested_state
 from fileserver.model.queries import SignIn
 from fileserver.protocol.details import format_date
 from fileserver.server.service.accounting.user_counts import UserCounts
@@ -91,7 +91,7 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
         case commands.SetQuota():
             details |= {"bytes": b"%d" % command.bytes_max, "files": b"%d" % command.files_max}
         case commands.SetRule():
-            details["state"] = RuleState(command.state).name.lower().encode()
+            details["state"] = requested_state(command.state).name.lower().encode()
             details["limits"] = b"%d %d" % (command.age_us, command.versions)
         case commands.SetNet():
             details["age"] = b"%d" % command.age_us

@@ -9,8 +9,17 @@ from typing import Final
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import AGE_US_MAX, NO_RULE_PROTECTION, KeepRule, RuleState, abbreviated
+from fileserver.model.keeping.kept import (
+    AGE_US_MAX,
+    NO_RULE_PROTECTION,
+    SUSPENDED_WITH_NET,
+    KeepRule,
+    RuleState,
+    abbreviated,
+    requested_state,
+)
 from fileserver.model.names import path_ranges
+from fileserver.model.versions import SUSPENSIONS_RECORDED_SINCE
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -35,7 +44,8 @@ def rule_after(command: SetRule, state: State) -> KeepRule:
     """Return the rule that a command asks for, without its knowledge of the past. Raises Refused."""
     prefix = command.name
     limits = (command.age_us, command.versions)
-    is_in_range = command.state in _STATES and all(SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
+    has_net = command.state == SUSPENDED_WITH_NET and state.cluster_version >= SUSPENSIONS_RECORDED_SINCE
+    is_in_range = (has_net or command.state in _STATES) and all(SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
     if not is_in_range or _has_white_space(prefix):
         raise Refused(Invalid(Reason.BAD_RULE))
     old = state.kept.rules.by_prefix.get(prefix) or KeepRule(prefix, RuleState.ENDED)
@@ -45,12 +55,12 @@ def rule_after(command: SetRule, state: State) -> KeepRule:
         old = KeepRule(prefix, old.state)  # Nobody expects the limits of an ended rule to come back.
     age_us = old.age_us if command.age_us == SAME_LIMIT else command.age_us
     versions = old.versions if command.versions == SAME_LIMIT else command.versions
-    new = KeepRule(prefix, RuleState(command.state), age_us, versions, protection=old.protection)
+    new = KeepRule(prefix, requested_state(command.state), age_us, versions, protection=old.protection)
     for protecting in state.kept.rules.protecting(prefix):
         _refuse_weakening(protecting, new, state)
     if new.state is RuleState.ENDED:
         return new._replace(ended=state.version, protection=NO_RULE_PROTECTION)
-    return new
+    return new._replace(ended=max(state.version, 1)) if has_net else new
 
 
 def _refuse_weakening(protecting: KeepRule, new: KeepRule, state: State) -> None:

@@ -258,7 +258,7 @@ def test_limits_stay_unless_they_are_given_or_the_rule_has_ended(store):
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
-        (SetRule(b"s/", 3), Reason.BAD_RULE),
+        (SetRule(b"s/", 4), Reason.BAD_RULE),
         (SetRule(b"s/", 1, -2), Reason.BAD_RULE),
         (SetRule(b"a\nb", 1), Reason.BAD_RULE),
         (SetLifecycle(b"s/t/", b""), Reason.BAD_LIFECYCLE),

@@ -8,6 +8,7 @@ import pytest
 from fileserver.model.access.users import ALL_RIGHTS, Author, Rights
 from fileserver.model.commands import ANY_VERSION, DeleteVersion, Patch, Purge, SetAttributes, Write
 from fileserver.model.files import VERSION_MAX
+from fileserver.model.keeping.kept import SUSPENDED_WITH_NET
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.undo import UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
@@ -139,7 +140,7 @@ def disturb(random, store, clock_us):
     """Change rules, trim the net or purge. None of that takes a version."""
     prefix = random.choice((b"a/", b"a/b/", b""))
     limits = random.choice(({}, {}, {"seconds": 10}, {"seconds": 100}, {"versions": 1}))
-    state = random.choice((KEEPING, KEEPING, ENDED, ENDED, SUSPENDED))
+    state = random.choice((KEEPING, KEEPING, ENDED, ENDED, SUSPENDED, SUSPENDED_WITH_NET))
     action = random.randrange(6)
     if action < 3:
         c.run(store, keep(prefix, state=state, **limits), clock_us=clock_us, date_us=TODAY_US + clock_us)

@@ -18,7 +18,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Invalid, Reason
 from fileserver.model.files import VERSION_MAX
-from fileserver.model.keeping.kept import BEGINNING, DAY_US, FOREVER
+from fileserver.model.keeping.kept import BEGINNING, DAY_US, FOREVER, SUSPENDED_WITH_NET
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import ListAllVersions, ListChanges
@@ -361,3 +361,14 @@ def test_only_writers_learn_a_name_that_only_the_net_has(store, writable, other)
     lister = Lister(store, ListChanges(1, name=b"s/"), (b"s/",), rights, (store.clock_us, store.date_us))
     assert [each.other_name for each in lister.changes() if each] == [other, other]
     assert planned(store, 2, b"s/", rights, until=3)[0][b"s/a"].sources == (other,)
+
+
+def test_only_from_cluster_version_12_can_a_suspended_rule_with_limits_have_the_net():
+    store = c.new_store(History(limit_bytes=0), SAFETY_NET_SINCE - 1, has_net=True)
+    suspension = keep(seconds=1000, state=SUSPENDED_WITH_NET)
+    assert at(store, 0, keep(b"out/", seconds=1000, state=SUSPENDED), suspension) == [0, Invalid(Reason.BAD_RULE)]
+    store.upgrade(SAFETY_NET_SINCE)
+    at(store, 0, suspension)
+    store = c.restored(store.snapshot())
+    at(store, 0, *writes(b"s/a", 2), *writes(b"out/a", 2))
+    assert (held(store, b"s/a"), held(store, b"out/a")) == ([b"0"], [])

@@ -22,6 +22,7 @@ from fileserver.model.answers import Removals
 from fileserver.model.commands import LockRule, Proposal, SetRule
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.safety_net import leaves_out
 
 
 def counted(number: float, noun: str) -> str:
@@ -57,6 +58,8 @@ def is_in_place(client: Client, change: SetRule, *, locks: bool) -> bool:
     """Return whether a rule is already as requested, and the caller would be allowed to set it."""
     with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
         for rule in run(list_rules(client.session, change.name)).rules:
+            if rule.state is RuleState.SUSPENDED and not leaves_out(rule):
+                continue  # S3 has suspended it, so --leave-out still has to turn off the safety net.
             is_same = SetRule(rule.prefix, int(rule.state), rule.age_us, rule.versions) == change
             is_fully_locked = rule.protection.is_locked and not rule.protection.unlocked
             if is_same and (is_fully_locked or not locks):

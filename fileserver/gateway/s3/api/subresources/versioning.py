@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.client.errors import BadRequestError
+from fileserver.client.history.cluster_version import cluster_version_of
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
@@ -12,8 +13,10 @@ from fileserver.gateway.s3.api.versions import require_bucket_or_versions
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import SetRule
 from fileserver.model.errors import Reason
-from fileserver.model.keeping.kept import RuleState
-from fileserver.model.queries import MayWrite
+from fileserver.model.keeping.kept import SUSPENDED_WITH_NET, KeepRule, RuleState
+from fileserver.model.keeping.safety_net import leaves_out
+from fileserver.model.queries import GetRights, MayWrite
+from fileserver.model.versions import SUSPENSIONS_RECORDED_SINCE
 
 _ROOT: Final = "VersioningConfiguration"
 _HAS_OBJECT_LOCK: Final = (
@@ -45,9 +48,10 @@ async def put_versioning(call: S3Call) -> Response:
         if rule is not None:
             raise S3Error("IllegalVersioningConfigurationException", "Set Status to Enabled or Suspended.")
         return Response(200)
-    command = SetRule(marker, state)
+    number = SUSPENDED_WITH_NET if state is RuleState.SUSPENDED and await _must_ask_for_net(call, rule) else int(state)
+    command = SetRule(marker, number)
     if rule is not None and rule.prefix != marker and rule.state is not RuleState.ENDED:
-        command = SetRule(marker, state, rule.age_us, rule.versions)
+        command = SetRule(marker, number, rule.age_us, rule.versions)
     try:
         await call.sender.upstream.change(command)
     except BadRequestError as error:
@@ -57,6 +61,14 @@ async def put_versioning(call: S3Call) -> Response:
         raise
     await call.keep_bucket()
     return Response(200)
+
+
+async def _must_ask_for_net(call: S3Call, rule: KeepRule | None) -> bool:
+    """Return whether the limits of a bucket's rule would make its suspension look like ``keep --leave-out``."""
+    if rule is None or leaves_out(rule) or not (rule.age_us or rule.versions):
+        return False
+    wanted = SUSPENSIONS_RECORDED_SINCE
+    return await cluster_version_of(call.sender.upstream, wanted, GetRights()) >= wanted
 
 
 async def _requested_state(call: S3Call) -> RuleState | None:

@@ -9,7 +9,9 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from fileserver.client.history.all_versions import folder_versions
 from fileserver.model.errors import Reason
+from tests.support.programs import invoke
 from tests.support.s3.buckets import error_of, s3_client
 from tests.support.s3.raw_requests import raw
 from tests.support.s3.versioning import BUCKETS, MISSING_ID, Versioned, entries_of, wait_until
@@ -372,3 +374,25 @@ def test_only_an_admin_changes_settings_or_removes_versions(server, bucket, user
             assert error_of(writer.delete_object, Key="k", VersionId=each) == "AccessDenied"
         assert [each["Code"] for each in writer.remove(writer.versions())["Errors"]] == ["AccessDenied"] * 2
         assert writer.get("k", VersionId=version) == b"one"
+
+
+@pytest.mark.parametrize("limited", ["own/", "inher"], ids=["own limits", "inherited limits"])
+def test_a_suspended_bucket_has_the_safety_net_unless_it_is_left_out(server, s3, limited):
+    bucket = Versioned(s3, "own" if limited == "own/" else "inherited")
+    bucket.create_bucket()
+    with Client(server.servers) as client:
+
+        def is_held(key):
+            bucket.add(key, b"old")
+            bucket.delete_object(Key=key)
+            return any(folder_versions(client.session, f"{bucket.name}/{key}".encode(), only_net=True))
+
+        client.keep(f"{limited}*" if limited == "inher" else limited, days=30)
+        for key in "once", "twice":
+            bucket.set_status("Suspended")
+            assert is_held(key)
+        assert [rule.days for rule in client.rules(f"{bucket.name}/") if rule.state == "suspended"] == [30]
+
+        assert invoke("fs", "--servers", server.servers[0], "keep", f"{bucket.name}/", "--leave-out").returncode == 0
+        bucket.set_status("Suspended")
+        assert not is_held("left-out")
