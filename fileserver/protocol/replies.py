@@ -93,27 +93,35 @@ _Page: TypeAlias = (
 
 def encode_error(error: Error, with_code: bool = False, name: Name = b"") -> bytes:
     """Return the reply that reports an error. ``name`` is the file at which a transaction was refused."""
+    rest = ""
     match error:
         case errors.NotFound():
             return b"ERR_FILE_NOT_FOUND %b\r\n" % name if name else b"ERR_FILE_NOT_FOUND\r\n"
         case errors.WrongVersion():
-            word, rest = b"ERR_VERSION", f" {error.current}"
+            word = b"ERR_VERSION"
+            rest = f" {error.current}"
         case errors.Gone():
-            word, rest = b"ERR_GONE", f" {error.oldest}"
+            word = b"ERR_GONE"
+            rest = f" {error.oldest}"
         case errors.Invalid():
-            word, rest = b"ERR_CMD_ERR", ""
+            word = b"ERR_CMD_ERR"
         case errors.Denied():
-            word, rest = b"ERR_DENIED", ""
+            word = b"ERR_DENIED"
         case errors.Busy():
-            word, rest = b"ERR_BUSY", f" {error.retry_seconds}"
+            word = b"ERR_BUSY"
+            rest = f" {error.retry_seconds}"
         case errors.WatchTooSlow():
-            word, rest = b"ERR_BUSY", f" {_WATCH_RETRY_SECONDS} {error.last_sent}"
+            word = b"ERR_BUSY"
+            rest = f" {_WATCH_RETRY_SECONDS} {error.last_sent}"
         case errors.Redirect():
-            word, rest = b"ERR_REDIRECT", f" {error.address}"
+            word = b"ERR_REDIRECT"
+            rest = f" {error.address}"
         case errors.NotApplied():
-            word, rest = b"ERR_INTERNAL", " not applied:"
+            word = b"ERR_INTERNAL"
+            rest = " not applied:"
         case errors.OutcomeUnknown():
-            word, rest = b"ERR_INTERNAL", " outcome unknown:"
+            word = b"ERR_INTERNAL"
+            rest = " outcome unknown:"
         case _:
             assert_never(error)
     if isinstance(error, errors.Explained):

@@ -168,7 +168,8 @@ def _why_unusable(row: Row) -> str:
 def _why_silent(member: MemberStatus, rows: Sequence[Row], newest: ServerStatus) -> str:
     server = f"server {member.id} at {member.client}"
     row = next((row for row in rows if row.server_id == member.id), None)
-    why, cause = (str(row.status), row.cause) if row else ("", None)
+    why = str(row.status) if row else ""
+    cause = row.cause if row else None
     if why == ANOTHER_SERVER:
         return f"{server} isn't running: {why}. Check the configuration on that machine."
     if isinstance(cause, SSLCertVerificationError) or (isinstance(cause, OSError) and is_refusal(cause)):
