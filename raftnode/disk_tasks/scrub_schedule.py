@@ -20,7 +20,7 @@ import attrs
 
 from raftnode.runtime import Runtime
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS
-from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
+from raftnode.storage.filesystem import FileSystem, open_or_create, opened, write_all
 
 SAVE_US: Final = 60_000_000
 """How often a scrubber saves its schedule between passes."""
@@ -95,7 +95,7 @@ class ScrubSchedule:
 
     def _write(self, data: bytes) -> bool:
         try:
-            handle = self._open()
+            handle = open_or_create(self._filesystem, self._path)
             try:
                 write_all(self._filesystem, handle, [data], 0, flush=False)
             finally:
@@ -106,9 +106,3 @@ class ScrubSchedule:
                     self._filesystem.unlink(self._path)
             return False
         return True
-
-    def _open(self) -> int:
-        try:
-            return self._filesystem.open(self._path, OpenMode.WRITE)
-        except FileNotFoundError:
-            return self._filesystem.open(self._path, OpenMode.CREATE)

@@ -16,7 +16,7 @@ from zlib import crc32
 
 from raftnode.storage.bad_blocks import read_if_possible
 from raftnode.storage.errors import DiskFailed, DiskHealth
-from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
+from raftnode.storage.filesystem import FileSystem, open_or_create, opened, write_all
 from statemachine.interface.events import NO_ENTRY, EntryId
 
 CLOCK_NAME = "clock"
@@ -78,18 +78,12 @@ class ClockFile:
             data += _encode(*commit)
         try:
             if self._handle is None:
-                self._handle = self._open()
+                self._handle = open_or_create(self._filesystem, self._path)
             write_all(self._filesystem, self._handle, [data], 0, flush=False)
         except OSError as error:
             failure = self._health.error_for("writing", self._path, error)
             if isinstance(failure, DiskFailed):
                 raise failure from error
-
-    def _open(self) -> int:
-        try:
-            return self._filesystem.open(self._path, OpenMode.WRITE)
-        except FileNotFoundError:
-            return self._filesystem.open(self._path, OpenMode.CREATE)
 
     def reopen(self) -> bool:
         """Let the next reading create the file again. Return whether any reading has been saved."""

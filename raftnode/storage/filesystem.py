@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Protocol
 
 from raftnode import portable
-from raftnode.buffers import Chunk
+from raftnode.buffers import Chunk, skip_bytes
 from raftnode.storage.direct_io import DirectFile, make_direct, make_plain
 
 BUFFERS_MAX = 1024
@@ -334,6 +334,14 @@ def opened(filesystem: FileSystem, path: Path, mode: OpenMode = OpenMode.READ) -
         filesystem.close(handle)
 
 
+def open_or_create(filesystem: FileSystem, path: Path) -> int:
+    """Open a file for writing, and create it if it is missing. Raises OSError."""
+    try:
+        return filesystem.open(path, OpenMode.WRITE)
+    except FileNotFoundError:
+        return filesystem.open(path, OpenMode.CREATE)
+
+
 def write_all(filesystem: FileSystem, handle: int, buffers: Sequence[Chunk], offset: int, *, flush: bool) -> None:
     """Write all buffers, in as few calls as possible. With ``flush``, each call flushes what it wrote.
 
@@ -342,16 +350,7 @@ def write_all(filesystem: FileSystem, handle: int, buffers: Sequence[Chunk], off
     size_bytes = sum(map(len, buffers))
     written = filesystem.write(handle, buffers[:BUFFERS_MAX], offset, flush=flush)
     while written < size_bytes:
-        buffers = _after(buffers, written)
+        buffers = skip_bytes(buffers, written)
         size_bytes -= written
         offset += written
         written = filesystem.write(handle, buffers[:BUFFERS_MAX], offset, flush=flush)
-
-
-def _after(buffers: Sequence[Chunk], skip_bytes: int) -> list[Chunk]:
-    """Return the buffers without their first ``skip_bytes`` bytes."""
-    for position, buffer in enumerate(buffers):
-        if skip_bytes < len(buffer):
-            return [memoryview(buffer)[skip_bytes:], *buffers[position + 1 :]]
-        skip_bytes -= len(buffer)
-    raise AssertionError("the system wrote more than it was given")
