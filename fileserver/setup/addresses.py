@@ -49,8 +49,7 @@ def new_server(host: str | None, port: int, listen: str | None) -> tuple[ServerC
         ) from error
     listening = server if listen is None else binding.with_host(server, listen)
     try:
-        binding.check_free(binding.addresses_of(listening))
+        binding.check_free(binding.addresses_of(listening, with_id=False))
     except binding.AddressUnusable as error:
-        why = str(error).replace(" of server 1", "")
-        raise SetupError(f"{why}; choose another --port or --host, or add --listen '*' behind a NAT") from error
+        raise SetupError(f"{error}; choose another --port or --host, or add --listen '*' behind a NAT") from error
     return server, listening

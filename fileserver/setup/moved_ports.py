@@ -45,13 +45,12 @@ def with_moved_ports(
             continue
         moved = _with_port(listening, key, port)
         try:
-            binding.check_free(binding.addresses_of(moved))
+            binding.check_free(binding.addresses_of(moved, with_id=False))
         except binding.AddressUnusable as error:
-            why = str(error).replace(f" of server {moved.server_id}", "")
             warn(
                 f"warning: the other servers use port {port} for {key.upper()}, but this one keeps "
-                f'{server.addresses[key].port}, because it can\'t listen on {why}: fix that, and change "{key}" in its '
-                "cluster.json"
+                f'{server.addresses[key].port}, because it can\'t listen on {error}: fix that, and change "{key}" in '
+                "its cluster.json"
             )
         else:
             listening = moved

@@ -23,13 +23,11 @@ class AddressUnusable(Exception):
     """An address can't be listened on. The text is one line that names it."""
 
 
-def addresses_of(server: ServerConfig) -> list[tuple[str, Address]]:
+def addresses_of(server: ServerConfig, *, with_id: bool = True) -> list[tuple[str, Address]]:
     """Return the addresses that a server listens on, each with a description."""
     names = {"http": "HTTP", "s3": "S3"}
-    return [
-        (f"{names.get(key, key)} port of server {server.server_id}", address)
-        for key, address in server.addresses.items()
-    ]
+    owner = f" of server {server.server_id}" if with_id else ""
+    return [(f"{names.get(key, key)} port{owner}", address) for key, address in server.addresses.items()]
 
 
 def with_host(server: ServerConfig, host: str) -> ServerConfig:
