@@ -22,8 +22,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from fileserver.config import local_cluster
-from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.certificates import make_certificates
+from lab.environment import opt_in_by_default
 from raftnode.storage import reserve
 from tests.support import forks
 from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures

@@ -13,13 +13,3 @@ class Progress(Protocol):
 
     def add(self, size_bytes: int) -> None:
         """Count a file that is done."""
-
-
-class Silent:
-    """A `Progress` that shows nothing."""
-
-    def start(self, files: int) -> None:
-        """Ignore the total."""
-
-    def add(self, size_bytes: int) -> None:
-        """Ignore a file."""

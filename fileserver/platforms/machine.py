@@ -1,4 +1,4 @@
-"""The cores and the memory of this machine, and a process's share of them."""
+"""The memory of this machine, a process's share of it, and the limit on open files."""
 
 from __future__ import annotations
 
@@ -13,20 +13,6 @@ if sys.platform != "win32":
 
 _OPEN_MAX: Final = 10240  # from Apple's sys/syslimits.h
 _PR_SET_THP_DISABLE: Final = 41
-
-
-def usable_cores() -> int:
-    """Return the number of cores on which this process may run."""
-    if sys.platform == "linux":
-        return len(os.sched_getaffinity(0))
-    else:
-        return os.cpu_count() or 1
-
-
-def run_only_when_idle() -> None:
-    """Let this process use only the CPU time that no other wants. Only Linux can do that."""
-    if sys.platform == "linux" and hasattr(os, "SCHED_IDLE"):
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
 
 
 def disable_huge_pages() -> None:

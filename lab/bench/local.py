@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from fileserver.config import DEFAULT_CLUSTER_NAME, ClusterConfig, ConfigError
-from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
 from fileserver.local_cluster.launcher import LocalCluster, NotReady, reserve_server
 from fileserver.local_cluster.processes import POLL_SECONDS
+from lab.environment import opt_in_by_default
 
 _ON_A_DISK = Path("/var/tmp")
 

@@ -12,11 +12,11 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from fileserver.platforms.machine import usable_cores
 from lab.bench.load.figures import PERCENTILES, Figures
 from lab.bench.load.load import Load
 from lab.bench.load.outcome import INTERVAL_US, Outcome, point_of
 from lab.bench.results import TextTable
+from lab.environment import usable_cores
 from lab.pages import write_part
 
 SHOW_EVERY_SECONDS = 0.5

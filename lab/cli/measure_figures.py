@@ -25,7 +25,6 @@ from fileserver.cli.common import (
 from fileserver.client import ClientError
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster.launcher import NotReady
-from fileserver.platforms.machine import usable_cores
 from lab.bench.cases import WRITE_64
 from lab.bench.cpu import CpuMeter, ProcessGone
 from lab.bench.load.noise import WrongContent
@@ -34,6 +33,7 @@ from lab.bench.published import BENCHMARKS, SERVERS, Figure, Run
 from lab.bench.results import TextTable
 from lab.bench.sizing import measure_sizing
 from lab.cli.bench_output import tell
+from lab.environment import usable_cores
 from lab.pages import write_part
 
 PAGE: Final = Path("docs/reference/performance.md")

@@ -21,7 +21,7 @@ from fileserver.cli.common import (
     fail,
 )
 from fileserver.host.process.exit_status import Exit
-from fileserver.platforms.machine import usable_cores
+from lab.environment import usable_cores
 from lab.simulation.diagram import Recording, draw
 from lab.simulation.options import FaultKind
 from lab.simulation.runs import settings

@@ -23,8 +23,8 @@ from rich.table import Table
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, ProgramGroup, check_directory, explain, fail
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import module_command
-from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.launcher import NotReady
+from lab.environment import opt_in_by_default
 from lab.torture.clients import Record
 from lab.torture.databases import torture_databases
 from lab.torture.environment import make_environment

@@ -56,7 +56,7 @@ def check_backup(server: SimulatedServer) -> None:
     with tempfile.TemporaryDirectory(dir=IN_MEMORY) as name, locked_series(Path(name), lambda _: None) as series:
 
         def add(client: Client) -> tuple[DumpedFiles, Path]:
-            saved = series.add(client, _NoProgress(), _WITH_KEYS)
+            saved = series.add(client, NoProgress(), _WITH_KEYS)
             return saved.dump, saved.path
 
         with _client(partial(_ToCluster, server)) as client:
@@ -68,7 +68,7 @@ def check_backup(server: SimulatedServer) -> None:
 
 def _save_file(client: Client) -> tuple[DumpedFiles, Place]:
     file = BytesIO()
-    dump = save(client, file, _NoProgress(), _WITH_KEYS)
+    dump = save(client, file, NoProgress(), _WITH_KEYS)
     file.seek(0)
     return dump, file
 
@@ -84,7 +84,7 @@ def _check(server: SimulatedServer, back_up: Callable[[Client], tuple[DumpedFile
             break
     new = _NewCluster(server.store.cluster_version)
     with _client(partial(_ToNewCluster, new)) as client:
-        backup = restore(client, place, _NoProgress())
+        backup = restore(client, place, NoProgress())
     if backup.lost or backup.lost_versions or backup.missing_files or backup.missing_versions:
         raise Violation(f"the restore is incomplete: {backup}")
     clocks_us = range(began_us, server.backend.clock_us() + 1)
@@ -103,12 +103,14 @@ def _client(connect: Callable[[], _Channel]) -> Iterator[Client]:
     client.session.close_idle()
 
 
-class _NoProgress:
+class NoProgress:
+    """A `Progress` that shows nothing."""
+
     def start(self, files: int) -> None:
-        pass
+        """Ignore the total."""
 
     def add(self, size_bytes: int) -> None:
-        pass
+        """Ignore a file."""
 
 
 class _Driver(BlockingDriver):

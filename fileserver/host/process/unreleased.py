@@ -17,8 +17,3 @@ def enabled_version() -> int:
     if os.environ.get(UNRELEASED_VARIABLE) == "1":
         return SUPPORTED_VERSION
     return RELEASED_VERSION
-
-
-def opt_in_by_default() -> None:
-    """Enable the open version for this process and its children, unless the environment already decides."""
-    os.environ.setdefault(UNRELEASED_VARIABLE, "1")

@@ -22,11 +22,11 @@ import attrs
 from fileserver.client import Client
 from fileserver.config import Address
 from fileserver.local_cluster.launcher import LocalCluster, NotReady
-from fileserver.platforms.machine import run_only_when_idle
 from lab.bench.cases import WARM_SECONDS, WRITE_64, Measured
 from lab.bench.load.contents import contents
 from lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from lab.bench.results import GrowthResult
+from lab.environment import run_only_when_idle
 from lab.workers import workers
 from raftnode.eventloop.polling import READABLE, WRITABLE, make_poller
 

@@ -8,7 +8,6 @@ from contextlib import closing
 from typing import Final, NamedTuple, cast
 
 from fileserver.backup.copying import Pass
-from fileserver.backup.progress import Silent
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.following import Report, Standby
 from fileserver.client import BadRequestError, ClientError, NotAppliedError
@@ -19,6 +18,7 @@ from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, Attributes, File, with_flags
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
+from lab.simulation.backup import NoProgress
 from lab.simulation.checks.file_state import FileState
 from lab.simulation.checks.requests import Violation
 from lab.simulation.cluster.server import SimulatedServer
@@ -214,7 +214,7 @@ class StandbyProgram(Program):
     async def _discard_work(self, source: Session, target: Session) -> bool:
         """Make one pass with ``--delete``, and return whether it ran to its end."""
         self._work = {}
-        once = Pass(Pair(source, target, self._prefix, deletes=True), Silent())
+        once = Pass(Pair(source, target, self._prefix, deletes=True), NoProgress())
         try:
             await once.compare()
             await once.send()
