@@ -222,17 +222,6 @@ def end_by_signal(number: int) -> NoReturn:
     os._exit(Exit.SIGNALLED + number)  # The first process of a container ignores the signal.
 
 
-def check_writable(*files: Path | None) -> None:
-    """End the program if one of the files can't be written, before it does any work."""
-    for file in files:
-        if file is not None:
-            try:
-                with file.open("a", encoding="utf-8"):
-                    pass
-            except OSError as error:
-                fail(f"{file}: {error.strerror}")
-
-
 def check_directory(directory: Path | None, mode: int = 0o777, *, parents: bool = True) -> None:
     """Create the directory if it is missing, and end the program if no file can be created in it."""
     import tempfile  # noqa: PLC0415 - it takes time, and few need it

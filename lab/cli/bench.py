@@ -16,7 +16,6 @@ from fileserver.cli.common import (
     FiniteRange,
     Program,
     check_directory,
-    check_writable,
     ended_as_by_interrupt,
     fail,
 )
@@ -41,6 +40,7 @@ from lab.cli.bench_output import ProgressLine, describe, messages, show, tell, t
 from lab.cli.bench_recommended import recommended
 from lab.cli.bench_suite import suite
 from lab.cli.bench_uploads import uploads
+from lab.cli.output_files import check_writable
 
 PROGRAM = "bin/bench"
 DEFAULT_NODES = 5

@@ -7,18 +7,11 @@ from typing import Final
 
 import click
 
-from fileserver.cli.common import (
-    CONTEXT_SETTINGS,
-    FiniteRange,
-    PathOption,
-    Program,
-    check_directory,
-    check_writable,
-    fail,
-)
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, PathOption, Program, check_directory, fail
 from lab.bench.local import temporary_directory
 from lab.bench.measurements.disk import changes_per_second_max, disk_table, measure_disk
 from lab.cli.bench_output import show_tables, tell, write_measured
+from lab.cli.output_files import check_writable
 
 CONTENT_BYTES: Final = 16 * 1024
 """The size of the large contents in bin/bench suite."""

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, check_writable, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, fail
 from fileserver.host.process.exit_status import Exit
 from lab.bench.local import temporary_directory
 from lab.bench.measurements.distance import RequestsFailed, measure_distance
 from lab.cli.bench_options import directory_option
 from lab.cli.bench_output import show_tables, tell, write_measured
+from lab.cli.output_files import check_writable
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, check_writable, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, fail
 from fileserver.client import ClientError
 from fileserver.host.process.exit_status import Exit
 from lab.bench.load.noise import WrongContent
@@ -18,6 +18,7 @@ from lab.bench.measurements.large_files import measure_large_files
 from lab.bench.volatile_disk import volatile_disk
 from lab.cli.bench_options import directory_option
 from lab.cli.bench_output import show_tables, tell, write_measured
+from lab.cli.output_files import check_writable
 
 _LOG_BYTES = 1 << 30
 """Room on the loop device for each server's log and snapshots."""

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, Program, check_writable, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, Program, fail
 from fileserver.host.process.exit_status import Exit
 from lab.bench.measurements.mount import CASES, WEED, measure_mounts
 from lab.cli.bench_output import show_tables, tell, write_measured
+from lab.cli.output_files import check_writable
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)

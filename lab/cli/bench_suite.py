@@ -11,13 +11,14 @@ from typing import Final
 import attrs
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, check_writable
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program
 from lab.bench.cases import CASES, READ_64, WRITE_64, CaseResult
 from lab.bench.measurements.ceilings import measure_ceilings
 from lab.bench.measurements.growth import GROWTH
 from lab.bench.measurements.rounds import MeasureOptions, fresh_cluster, measure_cases
 from lab.bench.results import SuiteResults
 from lab.cli.bench_output import show_tables, tell, write_measured
+from lab.cli.output_files import check_writable
 
 OTHER_COUNTS: Final = (3, 7)
 OTHER_COUNTS_NAME: Final = "other-counts"

@@ -13,15 +13,7 @@ from typing import Final
 import click
 
 from fileserver import __version__
-from fileserver.cli.common import (
-    CONTEXT_SETTINGS,
-    FiniteRange,
-    Program,
-    check_writable,
-    ended_as_by_interrupt,
-    fail,
-    warn,
-)
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, ended_as_by_interrupt, fail, warn
 from fileserver.client import ClientError
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster.launcher import NotReady
@@ -33,6 +25,7 @@ from lab.bench.published import BENCHMARKS, SERVERS, Figure, Run
 from lab.bench.results import TextTable
 from lab.bench.sizing import measure_sizing
 from lab.cli.bench_output import tell
+from lab.cli.output_files import check_writable
 from lab.environment import usable_cores
 from lab.pages import write_part
 

@@ -12,15 +12,9 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from fileserver.cli.common import (
-    CONTEXT_SETTINGS,
-    FiniteRange,
-    Program,
-    check_writable,
-    ended_as_by_interrupt,
-    fail,
-)
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, ended_as_by_interrupt, fail
 from fileserver.host.process.exit_status import Exit
+from lab.cli.output_files import check_writable
 from lab.environment import usable_cores
 from lab.simulation.diagram import Recording, draw
 from lab.simulation.options import FaultKind

@@ -10,7 +10,8 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from fileserver.cli.common import CONTEXT_SETTINGS, Program, check_writable
+from fileserver.cli.common import CONTEXT_SETTINGS, Program
+from lab.cli.output_files import check_writable
 from lab.pages import write_part
 from lab.simulation.runs.run import Failure
 from lab.workers import workers
