@@ -69,7 +69,7 @@ class Repairer:
             await self._saver.retire_log()
         segments = self._damaged_segments()
         end_index = max((segment.end_index or 0 for segment in segments), default=0)
-        await self._until_caught_up(end_index - 1)
+        await self._snapshots.until_caught_up(end_index - 1, CATCH_UP_US, POLL_US)
         has_damaged_snapshot = len(segments) < len(self._scrubber.damaged)
         covered_index = self._covered_index
         covers_too_little = covered_index < min(end_index - 1, self._replica.applied_index)
@@ -81,15 +81,6 @@ class Repairer:
     def _covered_index(self) -> int:
         snapshot = self._raft.snapshot
         return 0 if snapshot is None else snapshot.last_included_index
-
-    async def _until_caught_up(self, index: int) -> None:
-        raft = self._raft
-        until_us = self._runtime.now_us() + CATCH_UP_US
-        while self._runtime.now_us() < until_us:
-            is_replicated = all(raft.progress[follower].match_index >= index for follower in raft.answering)
-            if is_replicated and self._replica.applied_index >= index:
-                return
-            await self._runtime.sleep(POLL_US)
 
     async def _take_snapshot(self) -> None:
         """Wait for a new snapshot. If nothing was applied since the last one, it replaces that file."""

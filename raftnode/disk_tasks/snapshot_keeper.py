@@ -362,7 +362,7 @@ class SnapshotKeeper:
         is_worth_retiring = storage.last_segment_bytes >= self._early_log_bytes // 2
         has_retired = is_worth_retiring and await self._retire_log()
         last_index = self._raft.log.last_index
-        await self._until_caught_up(last_index)
+        await self.until_caught_up(last_index, CATCH_UP_US, SLICE_US)
         if self.attachments is not None:
             await self.attachments.flush()  # They may need a part of the reserve.
         while self._replica.is_halfway:
@@ -388,15 +388,15 @@ class SnapshotKeeper:
                 await self._drop_covered()
             self.check(0)
 
-    async def _until_caught_up(self, index: int) -> None:
+    async def until_caught_up(self, index: int, timeout_us: int, poll_us: int) -> None:
         """Wait a while for an entry to be applied, and to reach the followers, who may lack room for a snapshot."""
         raft = self._raft
-        until_us = self._runtime.now_us() + CATCH_UP_US
+        until_us = self._runtime.now_us() + timeout_us
         while self._runtime.now_us() < until_us:
             is_replicated = all(raft.progress[follower].match_index >= index for follower in raft.answering)
             if is_replicated and self._replica.applied_index >= index:
                 return
-            await self._runtime.sleep(SLICE_US)
+            await self._runtime.sleep(poll_us)
 
     async def _drop_covered(self, last_index: int | None = None) -> None:
         """If the newest snapshot is intact, remove the older ones, and the log up to its last entry or this one."""
