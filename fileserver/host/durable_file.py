@@ -109,3 +109,11 @@ def opened_directory(path: Path | str, flags: int = 0, dir_fd: int | None = None
         yield descriptor
     finally:
         os.close(descriptor)
+
+
+def has_name(descriptor: int, path: Path) -> bool:
+    """Return whether the path still names the open file."""
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except FileNotFoundError:
+        return False

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from fileserver.host.durable_file import has_name
 from raftnode import portable
 
 OLDER_FILES: Final = 3
@@ -59,21 +60,15 @@ class LogFile:
         with suppress(OSError):  # A file that is too large is better than none.
             if 0 < self._bytes_max <= os.fstat(descriptor).st_size - self._kept_bytes:
                 self._rotate(descriptor)
-            if not self._has_name(descriptor):
+            if not has_name(descriptor, self._path):
                 return self.open()
         return descriptor
-
-    def _has_name(self, descriptor: int) -> bool:
-        try:
-            return os.path.samestat(os.fstat(descriptor), self._path.stat())
-        except FileNotFoundError:
-            return False
 
     def _rotate(self, descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)  # If this fails, the other process is rotating.
         try:
             # A link leads to a place that the operator looks after.
-            if self._has_name(descriptor) and stat.S_ISREG(self._path.lstat().st_mode):
+            if has_name(descriptor, self._path) and stat.S_ISREG(self._path.lstat().st_mode):
                 names = [str(self._path), *(f"{self._path}.{number + 1}" for number in range(OLDER_FILES))]
                 for number in reversed(range(1, OLDER_FILES)):
                     with suppress(FileNotFoundError):

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from fileserver.host.durable_file import has_name
 from fileserver.host.process.pid_holder import holder
 from raftnode.storage.errors import FULL_ERRORS
 
@@ -111,7 +112,7 @@ def _open_and_lock(path: Path) -> int:
         except AlreadyRunning:
             os.close(descriptor)
             raise
-        if _is_the_file(descriptor, path):
+        if has_name(descriptor, path):
             return descriptor
         # The last holder deleted the file after we opened it and before we locked it.
         os.close(descriptor)
@@ -123,11 +124,3 @@ def _lock(descriptor: int, path: Path, how: int) -> None:
     except BlockingIOError:
         text = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
         raise AlreadyRunning(int(text) if text.isdigit() else None, path) from None
-
-
-def _is_the_file(descriptor: int, path: Path) -> bool:
-    """Whether the path still names the open file."""
-    try:
-        return os.path.samestat(os.fstat(descriptor), path.stat())
-    except FileNotFoundError:
-        return False
