@@ -69,4 +69,4 @@ RELAY_SECONDS: Final = 2.0
 NO_REPLY: Final = Status({"relayed": True})
 """The member hasn't replied within `RELAY_SECONDS`."""
 NOT_RELAYED: Final = Status({"relayed": False})
-"""There is no link to the member, or its release is too old."""
+"""There is no link to the member."""

@@ -96,7 +96,7 @@ def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = (), *
 def _risks(statuses: Mapping[int, ServerStatus]) -> Iterator[str]:
     """Yield the problems that endanger data or shut out clients, although the servers accept changes."""
     kinds = {*_ALWAYS_RISKS}
-    # Without a backup user, somebody may have taken a single backup by hand. Older releases only send the date.
+    # Without a backup user, somebody may have taken a single backup by hand. Release 0.13.0 only sends the date.
     if any(status.has_backup_user or status.backup_user_since for status in statuses.values()):
         kinds.add("backup_old")
     if _is_damaged_everywhere(statuses):

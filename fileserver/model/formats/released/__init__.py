@@ -1,6 +1,6 @@
 """The encodings of releases up to 0.8.0. They are frozen: a new field belongs in its record's declaration, never here.
 
-Old backups and logs contain them, and the clients of those releases still ask for them.
+Old backups, logs and snapshots contain them.
 """
 
 from typing import Final
