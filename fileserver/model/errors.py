@@ -35,13 +35,17 @@ class Reason(Enum):
     """
 
     OTHER = "{}"
-    """Explained by a parser or by the Raft node. For a client, also an error whose code is missing or unknown."""
+    """Any other reason. For a client, also an error whose code is missing or unknown."""
 
     # The request can't be parsed or queued
+    BAD_SYNTAX = "the request is malformed"
+    INCOMPLETE_REQUEST = "the request is incomplete"
+    MISPLACED_REQUEST = "the request isn't possible at this point"
     UNKNOWN_REQUEST = "unknown command; {}"
     NOT_A_CHANGE = "not a change: after once <client> <number> comes one of {}"
     CONTENT_TOO_LARGE = "content is larger than {} bytes"
     TRANSACTION_TOO_LARGE = "the contents of a transaction have at most {} bytes"
+    TRANSACTION_TOO_LONG = "the transaction has too many requests or attributes"
 
     # The store has refused a proposal
     TOO_LARGE = "the file would become larger than the limit"
@@ -180,6 +184,7 @@ class Reason(Enum):
     )
     STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     LISTING_MEMORY_FULL = "this server has too little memory for so long a listing now: get it in pages, or try later"
+    LISTING_TOO_LARGE = "the listing is larger than {} bytes; get it in parts with {}"
     TOO_MANY_KEYS = "the idempotency keys of the last hour fill their share of memory: slow down, or add memory"
     TOO_MANY_DUMPS = "{} other clients are reading dumps from this server"
     DUMP_TOO_SLOW = "the files change faster than the client reads them"
@@ -226,6 +231,12 @@ class Reason(Enum):
     ALONE_NO_COMPARISON = "this server runs with --alone: there is no other to compare it with"
     NO_AUTHORITY = "only clusters that were made by init have join tokens; add servers to this one with members add"
     BAD_MEMBERS = "the members can't be read: {}"
+    MEMBERS_REFUSED = "the members can't be changed in this way"
+    MEMBERS_CHANGING = "the members are being changed"
+    LEADER_REFUSED = "that server can't take over as the leader"
+    BAD_JOIN_TOKEN = "the join token isn't valid"
+    JOIN_REFUSED = "the server can't join the cluster"
+    JOINING = "the leader hasn't added this server yet"
     NO_CHECKPOINT = "this server has no digest of that checkpoint: run quintet-fs verify again"
     DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run quintet-fs verify again"
 

@@ -44,7 +44,7 @@ is_upload_id: Final = re.compile(rb"[-\w]{1,64}").fullmatch
 class LineError(ValueError):
     """A request line that can't be executed. Its text tells the client why."""
 
-    def __init__(self, why: str, reason: Reason = Reason.OTHER, *, is_end_unknown: bool = False) -> None:
+    def __init__(self, why: str, reason: Reason = Reason.BAD_SYNTAX, *, is_end_unknown: bool = False) -> None:
         """``is_end_unknown``: content of unknown size may follow the line."""
         super().__init__(why)
         self.reason: Final = reason

@@ -340,7 +340,7 @@ class RequestParser(InputBuffer):
             return f"no line end follows the {self._content_bytes} bytes of content; check numbytes"
         return byte_counts.why_no_line_end(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
 
-    def _stop(self, why: str, reason: Reason = Reason.OTHER) -> BadRequest:
+    def _stop(self, why: str, reason: Reason = Reason.BAD_SYNTAX) -> BadRequest:
         self.close()
         return BadRequest(why, close=True, reason=reason)
 

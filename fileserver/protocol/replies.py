@@ -29,7 +29,7 @@ from fileserver.model.commands import (
     SetLocks,
 )
 from fileserver.model.content.contents import Content, Piece, bytes_of, cached_bytes_of, pieces_of, size_of
-from fileserver.model.errors import Error, Reason, invalid
+from fileserver.model.errors import Error, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
 from fileserver.model.locks.file_locks import encode_spans
@@ -329,8 +329,8 @@ def encode_stream(
                 collected_bytes += len(collected[-1])
                 error = grow(collected_bytes)
                 if collected_bytes > DIR_BYTES_MAX and (with_details or isinstance(item, answers.VersionPage)):
-                    why = f"the listing is larger than {DIR_BYTES_MAX} bytes; get it in parts with "
-                    error = invalid(why + ("dir-page" if with_details else "a count"))
+                    remedy = "dir-page" if with_details else "a count"
+                    error = errors.Invalid(Reason.LISTING_TOO_LARGE, (DIR_BYTES_MAX, remedy))
                 if error is not None:
                     collected.clear()
                     yield (encode_error(error, with_codes),)

@@ -133,7 +133,7 @@ class BadRequest:
     """For people. Never repeats input, which a browser could be tricked into sending and showing."""
     close: bool
     """True if the server can't tell where the request ends, so that the connection has to be closed."""
-    reason: Reason = Reason.OTHER
+    reason: Reason = Reason.BAD_SYNTAX
 
 
 Control: TypeAlias = (

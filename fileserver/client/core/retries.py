@@ -39,8 +39,20 @@ from fileserver.model.errors import Reason
 
 PATIENCE_SECONDS = 0.8
 """How long a server may take to show that it works, and how long it may be silent after that."""
-_LOCAL_REASONS = (Reason.NEEDS_UPGRADE, Reason.UNRELEASED, Reason.CONTENT_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE)
-"""Refusals that depend on one server's release or configuration."""
+_LOCAL_REASONS = (
+    Reason.NEEDS_UPGRADE,
+    Reason.UNRELEASED,
+    Reason.CONTENT_TOO_LARGE,
+    Reason.TRANSACTION_TOO_LARGE,
+    Reason.TRANSACTION_TOO_LONG,
+    Reason.BAD_SYNTAX,
+    Reason.INCOMPLETE_REQUEST,
+    Reason.MISPLACED_REQUEST,
+    Reason.MEMBERS_REFUSED,
+    Reason.LEADER_REFUSED,
+    Reason.JOIN_REFUSED,
+)
+"""Refusals that depend on one server's release, configuration or state, and so don't settle an earlier attempt."""
 _PATIENCE_GROWTH = 4.0
 _PAUSE_SECONDS_MIN = 0.05
 _PAUSE_SECONDS_MAX = 1.0

@@ -51,7 +51,8 @@ CHANGE_SECONDS: Final = 15.0
 _POLL_SECONDS: Final = 0.05
 _ATTEMPTS_MAX: Final = 32
 """How many attempts to remember. Their machines may have given up."""
-_IN_PROGRESS: Final = Busy(Reason.OTHER, ("the leader hasn't added this server yet",))
+_IN_PROGRESS: Final = Busy(Reason.JOINING)
+_FAILED: Final = invalid("the leader has failed to add this server; its log says why", Reason.JOIN_REFUSED)
 
 _log: Final = logging.getLogger(__name__)
 
@@ -117,13 +118,14 @@ class AdmissionDesk:
             if isinstance(request, Invite):
                 return self._invite(authority, request.seconds, author)
             if why := self._why_invalid(authority, request.ticket):
-                return Denied(Reason.OTHER, (f"{why}: get a new one with quintet-fs members invite",))
+                return Denied(Reason.BAD_JOIN_TOKEN, text=f"{why}: get a new one with quintet-fs members invite")
             return self._admit(authority, _Applicant.parse(request.document))
         except _RefusedError as error:
-            return invalid(str(error))
+            return invalid(str(error), Reason.JOIN_REFUSED)
         except CertificateError as error:
             _log.error("no server can join through this one", extra={"why": error.why})
-            return invalid(f"server {self._node.raft.server_id} can't use the authority's key; its log says why")
+            why = f"server {self._node.raft.server_id} can't use the authority's key; its log says why"
+            return invalid(why, Reason.JOIN_REFUSED)
 
     def _invite(self, authority: Authority, seconds: int, author: Author) -> Status:
         if not 0 < seconds <= VALID_SECONDS_MAX:
@@ -197,13 +199,13 @@ class AdmissionDesk:
         """Add the machines that have asked, one at a time, until cancelled."""
         async for applicant in self._arrivals:
             if applicant in self._outcomes:
-                outcome: int | Error = invalid("the leader has failed to add this server; its log says why")
+                outcome: int | Error = _FAILED
                 with contained("adding a server"):
                     try:
                         outcome = await self._add(applicant)
                     except _RefusedError as error:
                         _log.warning("a server can't join", extra={"client": str(applicant.client), "why": str(error)})
-                        outcome = invalid(str(error))
+                        outcome = invalid(str(error), Reason.JOIN_REFUSED)
                 if applicant in self._outcomes:
                     self._outcomes[applicant] = outcome
 

@@ -205,8 +205,8 @@ class Conversation(Generic[RequestT]):
         """End the conversation if nothing follows. Otherwise find a place for large content that is arriving."""
         parser = self.input.parser
         if self.input.has_ended:
-            why = f"the last request is incomplete: {parser.why_incomplete}"
-            self._last_reply = self._encode_error(invalid(why)) if parser.in_request else self._reply_to_end_of_input()
+            error = invalid(f"the last request is incomplete: {parser.why_incomplete}", Reason.INCOMPLETE_REQUEST)
+            self._last_reply = self._encode_error(error) if parser.in_request else self._reply_to_end_of_input()
         elif (received_bytes := parser.large_content_bytes) is None:
             if parser.discards_large_content and self._service.access.must_sign_in(self):
                 self._refuse_and_end(SIGN_IN_FIRST)
@@ -485,8 +485,8 @@ class Conversation(Generic[RequestT]):
 
     def end_stalled(self, seconds: float) -> None:
         """End the conversation because the client has sent nothing for ``seconds`` in the middle of a request."""
-        why = self.input.parser.why_incomplete
-        self.end_with(invalid(f"the request is incomplete, and nothing came for {seconds:g} s: {why}"))
+        why = f"the request is incomplete, and nothing came for {seconds:g} s: {self.input.parser.why_incomplete}"
+        self.end_with(invalid(why, Reason.INCOMPLETE_REQUEST))
 
     def _reply_to_end_of_input(self) -> bytes:
         """Return the last reply for a client that has closed its side between requests."""

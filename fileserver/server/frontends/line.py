@@ -88,10 +88,12 @@ _READS: Final = frozenset(
 """The queries that share a group. The others are rare, or change how later requests are treated."""
 _UNSCREENED_BYTES_MAX: Final = PIECE_BYTES // 2
 """How much of a transaction to queue for a client that may write nothing. As much again may be unparsed."""
-_WATCHING: Final = invalid("this connection is watching; send unwatch first")
-_NOT_WATCHING: Final = invalid("this connection isn't watching")
-_WATCH_NEEDS_INPUT: Final = invalid("the end of the input ends a watch; keep the sending side open")
-_NO_TRANSACTION: Final = invalid("there is no transaction; start one with begin")
+_WATCHING: Final = invalid("this connection is watching; send unwatch first", Reason.MISPLACED_REQUEST)
+_NOT_WATCHING: Final = invalid("this connection isn't watching", Reason.MISPLACED_REQUEST)
+_WATCH_NEEDS_INPUT: Final = invalid(
+    "the end of the input ends a watch; keep the sending side open", Reason.MISPLACED_REQUEST
+)
+_NO_TRANSACTION: Final = invalid("there is no transaction; start one with begin", Reason.MISPLACED_REQUEST)
 _NO_MEMORY_FOR_LISTING: Final = Busy(Reason.LISTING_MEMORY_FULL, retry_seconds=5)
 
 

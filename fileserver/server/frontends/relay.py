@@ -16,7 +16,7 @@ import trio
 
 from fileserver.model.access.users import ANONYMOUS, Author
 from fileserver.model.admin import LEADER, NO_REPLY, NOT_RELAYED, RELAY_SECONDS, Relayable
-from fileserver.model.errors import invalid
+from fileserver.model.errors import Reason, invalid
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import encode_answer, encode_error
@@ -33,7 +33,9 @@ _ANSWER: Final = 33
 """Kinds of messages. Blobs have the lower ones."""
 _WAITING_MAX: Final = 256
 """Anybody can ask for a status, and the answers mustn't fill the links that Raft needs."""
-_NOT_RELAYABLE: Final = invalid("relay takes one request: status, status-disk, top, stop, members, leader or compare")
+_NOT_RELAYABLE: Final = invalid(
+    "relay takes one request: status, status-disk, top, stop, members, leader or compare", Reason.MISPLACED_REQUEST
+)
 
 
 @attrs.define(eq=False)

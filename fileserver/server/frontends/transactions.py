@@ -127,7 +127,9 @@ class Transaction:
             return self._add_content(request, announced_bytes)
         if isinstance(request, Trailer):
             return self._add_trailer(request)
-        return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminRequest) else invalid(_NOT_ALLOWED)
+        if isinstance(request, AdminRequest):
+            return self._refuse(_NOT_ALLOWED)
+        return invalid(_NOT_ALLOWED, Reason.MISPLACED_REQUEST)
 
     def _add_change(self, request: Proposal, announced_bytes: int) -> Error | None:
         if request.is_transaction:
@@ -143,12 +145,14 @@ class Transaction:
             self._guards += 1
         other_commands = len(self._commands) + 1 - self._guards
         if max(self._guards, other_commands) > TRANSACTION_COMMANDS_MAX:
-            return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
+            return self._refuse(
+                f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests", Reason.TRANSACTION_TOO_LONG
+            )
         metadata_bytes = metadata_bytes_in(command)
         attributes = getattr(command, "attributes", ())
         self._attributes += len(attributes)
         if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > TRANSACTION_ATTRIBUTES_MAX:
-            return self._refuse(_TOO_MANY_ATTRIBUTES)
+            return self._refuse(_TOO_MANY_ATTRIBUTES, Reason.TRANSACTION_TOO_LONG)
         # With a staging, even an empty write may get small content by `more`, which stays in memory.
         needs_memory = bool(size or metadata_bytes or self._staging)
         if error := self._count_content(size + announced_bytes, needs_memory=needs_memory):
@@ -230,7 +234,7 @@ class Transaction:
                     pairs = with_flags(0, command.attributes) + added
                     attributes = with_flags(flags_of(command.attributes), attributes_of(dict(pairs)))
                 except ValueError as error:
-                    return self._refuse(str(error))
+                    return self._refuse(str(error), Reason.BAD_SYNTAX)
                 self._commands[position] = amended = replace(command, attributes=attributes)
                 self._check_trailer(position, command)
                 size = metadata_bytes_in(amended) - metadata_bytes_in(command)
@@ -240,10 +244,10 @@ class Transaction:
                 is_too_large = (
                     self._metadata_bytes > METADATA_BYTES_MAX or self._attributes > TRANSACTION_ATTRIBUTES_MAX
                 )
-                return self._refuse(_TOO_MANY_ATTRIBUTES) if is_too_large else None
+                return self._refuse(_TOO_MANY_ATTRIBUTES, Reason.TRANSACTION_TOO_LONG) if is_too_large else None
         return self._refuse("trailer must follow write, cas or upload-part")
 
-    def _refuse(self, why: str, reason: Reason = Reason.OTHER) -> Error:
+    def _refuse(self, why: str, reason: Reason = Reason.MISPLACED_REQUEST) -> Error:
         if self._error in (None, MEMORY_FULL):  # Trying again wouldn't help.
             self._fail(invalid(f"nothing was changed, because a request was refused: {why}", reason))
         return invalid(why, reason)

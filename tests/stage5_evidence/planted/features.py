@@ -81,7 +81,7 @@ class HalfATransaction(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Forget the refusal."""
-        return patch.object(Transaction, "_refuse", lambda _, why: invalid(why))
+        return patch.object(Transaction, "_refuse", lambda _, *refusal: invalid(*refusal))
 
 
 class LongPrefixReachesTheLog(BuggyServer):

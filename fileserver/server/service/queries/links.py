@@ -37,7 +37,7 @@ class LinkSigner:
         except ValueError:
             return Invalid(Reason.BAD_ENDPOINT)
         if why := self._host_refusal(endpoint.host_header):
-            return invalid(why)
+            return invalid(why, Reason.BAD_ENDPOINT)
         if self._needs_certificate and ServerStatus.parse(self._backend.status()).s3_url == str(endpoint):
             return Invalid(Reason.LINK_NEEDS_CERTIFICATE)
         store = self._backend.store

@@ -30,7 +30,11 @@ pytestmark = pytest.mark.covered
         (b"once a 1 read a", b"ERR_CMD_ERR:not_a_change"),
         (b"write conf/b/c 99999999999", b"ERR_CMD_ERR:content_too_large"),
         (b"begin\r\nnonsense\r\ncommit", b"ERR_CMD_ERR:unknown_request"),
-        (b"commit", b"ERR_CMD_ERR:other"),
+        (b"commit", b"ERR_CMD_ERR:misplaced_request"),
+        (b"begin\r\nread conf/b/c", b"ERR_CMD_ERR:misplaced_request"),
+        (b"read", b"ERR_CMD_ERR:bad_syntax"),
+        (b"begin\r\nread\r\ncommit", b"ERR_CMD_ERR:bad_syntax"),
+        pytest.param(b"begin" + b"\r\ndelete conf/b/c" * 1001, b"ERR_CMD_ERR:transaction_too_long", id="too long"),
         (b"read conf/missing", b"ERR_FILE_NOT_FOUND"),
     ],
 )
