@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from fileserver.model.access.users import ALL_RIGHTS, Author, Rights
-from fileserver.model.commands import ANY_VERSION, DeleteVersion, Patch, Purge, SetAttributes, Write
+from fileserver.model.commands import ANY_VERSION, DeleteVersion, Patch, Purge, Revert, SetAttributes, Write
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import SUSPENDED_WITH_NET
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
@@ -19,7 +19,7 @@ from fileserver.store.queries.listings import all_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo.lister import Lister
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.kept.row import TOMBSTONE
+from fileserver.store.tables.kept.row import KEPT, TOMBSTONE
 from tests.support.store import commands as c
 from tests.support.store.net import planned, trim
 from tests.support.store.retention import ENDED, KEEPING, SUSPENDED, TODAY_US, keep, prune
@@ -163,6 +163,10 @@ def run_trial(seed, *, skips, disturbs):
     for _ in range(STEPS):
         clock_us += random.choice((1, 1, 5, 70) if skips else (61,) * 9 + (25_000,)) * c.SECOND_US
         run_everywhere((with_net, restarted, with_rule), clock_us, *random_batch(random, skips=skips))
+        held = [*with_net.net.rows.index.rows_with(b"", KEPT)]
+        if held and random.random() < 0.1:
+            row = random.choice(held)
+            run_everywhere((with_net, restarted, with_rule), clock_us, c.propose(Revert(row.name, row.version)))
         if disturbs and random.random() < 0.15:
             choice = random.random()
             disturb(Random(choice), with_net, clock_us)
@@ -217,6 +221,25 @@ def test_the_net_holds_no_version_that_a_limit_has_removed():
                 assert not store.net.rows.find(name, version), seed
         check_invariants(store)
     assert removed > 10
+
+
+def test_content_that_no_file_has_is_always_charged():
+    for seed in SEEDS:
+        random = Random(seed)
+        store = bare_store()
+        for step in range(1, STEPS):
+            name, other = random.sample(NAMES[:3], 2)
+            versions = [row.version for row in store.net.rows.index.rows_of(name)] or [1]
+            commands = (Revert(name, random.choice(versions)), Purge(name, random.choice(versions)))
+            commands += (DeleteVersion(name, versions[-1]),)
+            changes = c.write(name, b"%100d" % step), c.delete(name), c.rename(name, other)
+            run_everywhere(
+                [store], step * 61 * c.SECOND_US, random.choice((*changes, *changes, *map(c.propose, commands)))
+            )
+            held = {row.content for row in store.net.rows.index.all_rows() if row.content}
+            held -= {c.content_of_file(store, each) for each in NAMES}
+            assert store.net.rows.charged_bytes >= 100 * len(held), (seed, step)
+        check_invariants(store)
 
 
 def seen_by_reader(store, since, name, options):

@@ -372,3 +372,28 @@ def test_only_from_cluster_version_12_can_a_suspended_rule_with_limits_have_the_
     store = c.restored(store.snapshot())
     at(store, 0, *writes(b"s/a", 2), *writes(b"out/a", 2))
     assert (held(store, b"s/a"), held(store, b"out/a")) == ([b"0"], [])
+
+
+def test_content_that_an_undo_has_restored_is_charged_once_it_is_replaced_again(store):
+    at(store, 0, c.write(b"a", large(b"x")), c.delete(b"a"))
+    disk_bytes = store.net.rows.size.disk_bytes
+    for version in 1, 3:
+        at(store, 0, c.propose(Revert(b"a", version)))
+        assert store.net.rows.size.disk_bytes == 0
+        at(store, 0, c.delete(b"a"))
+        assert store.net.rows.size.disk_bytes == disk_bytes
+
+
+@pytest.mark.parametrize(
+    "sharing",
+    [(c.delete(b"s/a"), c.propose(Revert(b"s/a", 1))), (c.rename(b"s/a", b"s/b"),)],
+    ids=["restored", "renamed"],
+)
+def test_shared_content_is_charged_again_when_s3_deletes_its_file_by_id(store, sharing):
+    at(store, 0, c.write(b"s/a", b"x" * 1000), *sharing)
+    assert store.net.rows.charged_bytes == 0
+    store = c.restored(store.snapshot())
+    name = b"s/a" if store.lookup(b"s/a") else b"s/b"
+    assert at(store, 0, c.propose(DeleteVersion(name, store.lookup(name).version))) == [0]
+    assert store.net.rows.charged_bytes == 1000
+    check_invariants(store)

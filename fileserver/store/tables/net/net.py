@@ -152,7 +152,7 @@ class SafetyNet:
             return
         old = change.old
         new = change.new
-        if old is None and (new is None or _is_original(new)):
+        if old is None and not change.restores and (new is None or _is_original(new)):
             if new is not None:  # Otherwise S3 has added a delete marker.
                 version = change.version
                 transaction = change.since if change.since < version else 0
@@ -233,12 +233,12 @@ class SafetyNet:
             place, row = found
             last_change = last_change_of(row)
             if row.id == row_id and last_change.version <= last_version:
-                self.rows.remove_at(place, leaves_gap=False)
+                self.rows.drop(place, row)
                 self.horizons.advance_folder_of(name, last_change)
 
     def remove(self, row: Row) -> None:
         """Remove a row on request."""
-        self.rows.remove_at(self.rows.index.place_of(row.name, row.id), leaves_gap=False)
+        self.rows.drop(self.rows.index.place_of(row.name, row.id), row)
         self.horizons.advance_file(row.name, last_change_of(row))
 
     def forget(self, name: Name, version: int) -> None:

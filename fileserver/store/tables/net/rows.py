@@ -13,7 +13,8 @@ from fileserver.model.keeping.kept import FOREVER, KeepRule, RuleState
 from fileserver.model.keeping.safety_net import NetSize
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.leaf import CONTENT, OTHERS_WIDTH, Leaf
-from fileserver.store.tables.kept.row import BARE, CURRENT, KEPT, NULL, Row, as_row
+from fileserver.store.tables.kept.row import BARE, CURRENT, HAS_CONTENT, KEPT, NULL, Row, as_row
+from fileserver.store.tables.kept.row_index import Place
 from fileserver.store.tables.kept.version_table import VersionTable
 from fileserver.store.tables.net.creations import Creations
 
@@ -32,7 +33,7 @@ _AFTER_CLIENT: Final = _CREATED[Row._fields.index("client") + 1 :]
 
 
 def size_of_content(content: Content, charged_bytes: int) -> tuple[int, int, int]:
-    """Return the `NetSize` of a kept version's content. What it shares with a later row or a new name is free."""
+    """Return the `NetSize` of a kept version's content. What it shares with a later row or a file is free."""
     if type(content) is bytes or not charged_bytes:
         return charged_bytes, 0, 0
     blobs = 1 + (charged_bytes - 1) // BLOB_BYTES_MAX
@@ -64,6 +65,23 @@ class NetRows(VersionTable):
     def add(self, change: FileChange) -> None:
         """Keep what a change replaces, and add the row of the change."""
         self._add_change(KEEP_ALL, change)
+        if change.restores:
+            self._pass_charge(change)
+
+    def _pass_charge(self, revert: FileChange) -> None:
+        """Stop charging the version that a revert has brought back. The new row's `content_id` names it."""
+        earlier = self.find(revert.name, revert.restores)
+        row = self.find(revert.name, revert.version)
+        if earlier is not None and row is not None and earlier.flags & HAS_CONTENT and earlier.charged_bytes:
+            self.put(earlier._replace(charged_bytes=0))
+            self.put(row._replace(content_id=earlier.id, size=earlier.size))
+
+    def drop(self, place: Place, row: Row) -> None:
+        """Remove a row without a gap. The version that it has brought back, if any, is charged again."""
+        self.remove_at(place, leaves_gap=False)
+        earlier = self.find(row.name, row.content_id) if row.content_id else None
+        if earlier is not None:
+            self.charge_whole(earlier)
 
     def add_last(self, change: FileChange) -> None:
         """Keep what a change replaces, with all of its content, and leave the new version without a row."""
