@@ -43,7 +43,7 @@ STEPS = {
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
     "platforms": "Windows Python under Wine, an ARM server under qemu, and an imitation of macOS",
     "product": "every step in every situation, on real programs and servers",
-    "sample": "what CI adds to the default tests: the full tier, coverage, and slower tests chosen by the commit",
+    "sample": "what CI runs: the full tier, coverage, and slower tests chosen by the commit",
 }
 COMBINED = {
     "full": ("lint", "types", "tests"),
@@ -133,8 +133,6 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         workers = 1 if os.environ.get("PRODUCT_SECONDS") else options.workers  # A timed search is a single test.
         # One bug usually fails in many situations, and shortening each failure takes a minute.
         product = [PRODUCT_TEST, "--dist=worksteal", "--exitfirst"]
-        if "sample" in wanted:  # CI has just run the quick tests.
-            product += ["-m", "not quick"]
         command = pytest_command(workers, *product, *pytest_options)
         steps.append(Step("pytest: the whole product", command, is_late=True))
     if "platforms" in wanted:

@@ -47,7 +47,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--sample",
         type=int,
         metavar="NUMBER",
-        help=f"skip the quick tests, and run one in {SAMPLES} of the slow tests and the evidence; numbers take turns",
+        help=f"run only one in {SAMPLES} of the slow tests and the evidence; numbers take turns",
     )
     group.addoption("--shuffle", type=int, metavar="SEED", help="run the files, and their tests, in random order")
 
@@ -207,9 +207,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def _outside_of_sample(items: list[pytest.Item], sample: int) -> set[pytest.Item]:
     """Return the tests that a sample skips. Neighbours cost about the same, so counting off gives even samples."""
-    quick = {item for item in items if tier_of(item) <= QUICK}  # CI has just run them.
     rotating = [item for item in items if tier_of(item) > FULL and not item.get_closest_marker("in_every_sample")]
-    return quick | {item for number, item in enumerate(rotating) if (number - sample) % SAMPLES}
+    return {item for number, item in enumerate(rotating) if (number - sample) % SAMPLES}
 
 
 def _shuffled(items: list[pytest.Item], dice: random.Random) -> list[pytest.Item]:

@@ -159,17 +159,16 @@ def test_consecutive_samples_have_all_of_the_evidence(run):
 @pytest.mark.slow
 def test_each_sample_has_the_covered_tests_and_one_of_them_has_a_slow_test(run):
     sampled = Counter(name for number in range(tiers.SAMPLES) for name in chosen_by(run, thorough_steps(1, [], number)))
-    assert sampled.keys() == {"marked_file", "marked_folder", "promise", "slow_case[1]"}
-    assert sampled["marked_file"] == sampled["marked_folder"] == sampled["promise"] == tiers.SAMPLES
-    assert sampled["slow_case[1]"] == 1
+    in_each = [*QUICK, "marked_file", "marked_folder", "promise"]
+    assert sampled == dict.fromkeys(in_each, tiers.SAMPLES) | {"slow_case[1]": 1}
 
 
 @pytest.mark.parametrize("commit", [0, 1])
-def test_ci_runs_the_whole_full_tier_for_every_commit(run, monkeypatch, commit):
+def test_ci_runs_each_test_of_the_full_tier_once_for_every_commit(run, monkeypatch, commit):
     monkeypatch.setattr("tests.runner.number_of_commit", lambda: commit)
     # The small checkout lacks the files that some steps name.
     by_marker = [step for step in steps_of_ci() if not any(word.startswith("tests/") for word in step.command)]
-    assert {*FULL} <= {*chosen_by(run, by_marker)}
+    assert sorted(name for name in chosen_by(run, by_marker) if name in FULL) == sorted(FULL)
 
 
 def test_ci_runs_each_situation_of_the_product_once(run, tmp_path):
