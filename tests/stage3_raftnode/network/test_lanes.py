@@ -29,7 +29,7 @@ class Firewall:
 
 
 @pytest.fixture
-def pair(autojump_clock):
+def pair():
     network, members = memory_members(2, opens_lanes=True)
     members[1].network = Firewall(members[1].network)
     return network, members[1], members[2]
@@ -45,7 +45,7 @@ async def received_by(member, seconds=1):
     return [message for _, message in member.received]
 
 
-async def test_other_messages_overtake_background_data_in_the_network(nursery, pair):
+async def test_other_messages_overtake_background_data_in_the_network(nursery, autojump_clock, pair):
     network, sender, receiver = pair
     await connect(nursery, sender, receiver)
     network.set_delay(STUCK_US, STUCK_US)
@@ -59,7 +59,7 @@ async def test_other_messages_overtake_background_data_in_the_network(nursery, p
 
 
 @pytest.mark.parametrize("entries", [[LARGE], [bytes(1000)] * 10], ids=["large", "many"])
-async def test_urgent_messages_overtake_entries_in_the_network(nursery, pair, entries):
+async def test_urgent_messages_overtake_entries_in_the_network(nursery, autojump_clock, pair, entries):
     network, sender, receiver = pair
     await connect(nursery, sender, receiver)
     network.set_delay(STUCK_US, STUCK_US)
@@ -70,7 +70,7 @@ async def test_urgent_messages_overtake_entries_in_the_network(nursery, pair, en
     assert await received_by(receiver, 6) == [b"heartbeat", *entries]
 
 
-async def test_the_last_urgent_message_of_a_stopping_server_arrives(nursery, pair):
+async def test_the_last_urgent_message_of_a_stopping_server_arrives(nursery, autojump_clock, pair):
     _, sender, receiver = pair
     await connect(nursery, sender, receiver)
     sender.transport.send(2, LARGE)
@@ -81,7 +81,7 @@ async def test_the_last_urgent_message_of_a_stopping_server_arrives(nursery, pai
     assert receiver.news == ["+1", "-1", "-1"]
 
 
-async def test_broken_lanes_are_reported_and_reopened_without_a_disconnection(nursery, pair):
+async def test_broken_lanes_are_reported_and_reopened_without_a_disconnection(nursery, autojump_clock, pair):
     _, sender, receiver = pair
     await connect(nursery, sender, receiver)
     for lane in sender.network.links[1:]:
@@ -95,7 +95,7 @@ async def test_broken_lanes_are_reported_and_reopened_without_a_disconnection(nu
     assert await received_by(receiver) == [LARGE]
 
 
-async def test_without_lanes_all_messages_take_the_main_connection(nursery, pair):
+async def test_without_lanes_all_messages_take_the_main_connection(nursery, autojump_clock, pair):
     _, sender, receiver = pair
     sender.network.links_max = 1
     await connect(nursery, sender, receiver)
@@ -109,7 +109,7 @@ async def test_without_lanes_all_messages_take_the_main_connection(nursery, pair
 @pytest.mark.parametrize(
     "change", [{"nonce": 7}, {"server_id": 3}, {"cluster": "other"}, {"lane": 9}, {"recipient": 3}]
 )
-async def test_only_a_connected_process_can_open_a_lane(nursery, pair, change):
+async def test_only_a_connected_process_can_open_a_lane(nursery, autojump_clock, pair, change):
     network, sender, receiver = pair
     await connect(nursery, sender, receiver)
     valid = attrs.evolve(sender.transport.identity, recipient=2, lane=int(Lane.BACKGROUND))
@@ -121,7 +121,7 @@ async def test_only_a_connected_process_can_open_a_lane(nursery, pair, change):
     assert sender.news == ["+2"]
 
 
-async def test_the_receiver_learns_of_messages_that_were_lost_while_a_lane_was_down(nursery, pair):
+async def test_the_receiver_learns_of_messages_that_were_lost_while_a_lane_was_down(nursery, autojump_clock, pair):
     _, sender, receiver = pair
     await connect(nursery, sender, receiver)
     for lane in sender.network.links[1:]:
