@@ -63,6 +63,8 @@ LOW_PRIORITY = ("sh", "-c", '{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exe
 """Linux may schedule each step as a group of its own, and ``nice`` alone counts only within that group."""
 THOROUGH = {effort.VARIABLE: "1", "PYTEST_TIMEOUT": "280"}
 """With four times as many examples, a test may reach the usual limit on a busy machine."""
+PATIENCE = ("--timeout=3600", "-o", "faulthandler_timeout=3700")
+"""For tests in the background, which get hardly any CPU time while other steps are busy."""
 
 
 class Step(NamedTuple):
@@ -76,7 +78,7 @@ class Step(NamedTuple):
     is_in_background: bool = False
     """Whether the other steps run meanwhile. This one has a low priority, and uses the time in which they wait."""
     is_alone: bool = False
-    """Whether it waits for the steps in the background, because it measures time."""
+    """Whether it waits for the steps in the background, because it measures time or needs their results."""
     is_late: bool = False
     """Whether it follows the steps that wait for servers, because it leaves no idle time for the background."""
 
@@ -168,12 +170,13 @@ def thorough_steps(
     modules = ",".join(settings["tool"]["quintet"]["coverage"]["fully_covered"])
     # The covered tests never wait, so extra workers would only repeat the collection, which coverage slows down.
     busy_workers = min(workers, os.cpu_count() or 1)
-    measured = pytest_command(busy_workers, "--tier=all", "-m", "covered", "--cov", "--cov-branch", "--cov-report=")
+    tracing = ("--cov", "--cov-branch", "--cov-report=")
+    measured = pytest_command(busy_workers, "--tier=all", "-m", "covered", *tracing, *PATIENCE)
     report = ["coverage", "report", f"--include={modules}", "--fail-under=100"]
     return [
         Step("pytest: everything else", pytest("-m", "not (covered or evidence)", *part), variables),
-        Step("pytest: pure modules", measured, THOROUGH, is_late=True),
-        Step("coverage of pure modules", report, is_late=True),
+        Step("pytest: pure modules", measured, THOROUGH, is_in_background=True),
+        Step("coverage of pure modules", report, is_alone=True),
     ]
 
 
@@ -188,9 +191,7 @@ def evidence_steps(workers: int, pytest_options: list[str], sample: int | None) 
         count = min(SAMPLED_SEEDS, SEEDS)
         first = sample % (SEEDS - count + 1)
     waiting = pytest_command(max(workers - 1, 1), "-m", "evidence and not (computing or alone or platforms)", *options)
-    # With their low priority, these tests get hardly any processor time while the scenarios run.
-    patience = ("--timeout=3600", "-o", "faulthandler_timeout=3700")
-    computing = pytest_command(min(workers, 2), "--dist=worksteal", *patience, "-m", "computing", *options)
+    computing = pytest_command(min(workers, 2), "--dist=worksteal", *PATIENCE, "-m", "computing", *options)
     simulation = ["lab.cli", "simulate", "--first-seed", str(first), "--seeds", str(count)]
     return [
         Step("pytest: evidence", waiting, variables),

@@ -29,6 +29,8 @@ from statemachine.interface.messages import (
 )
 from tests.stage3_raftnode.network.messages import LARGEST, MESSAGES
 
+pytestmark = pytest.mark.covered
+
 LONG = AppendEntries(LARGEST, LARGEST, LARGEST, LARGEST, LARGEST, (b"", b"x" * 70_000, b"z"), LARGEST, LARGEST)
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 from trio.testing import MockClock
 
 from raftnode.network.sockets.connection_limiter import ConnectionLimiter
+
+pytestmark = pytest.mark.covered
 
 
 async def connect(limiter: ConnectionLimiter, seconds: float, *, task_status: trio.TaskStatus[None]) -> None:

@@ -13,6 +13,8 @@ from raftnode.network.links import Address
 from tests.stage3_raftnode.network.memory_network import MemoryNetwork
 from tests.stage3_raftnode.network.transports import Member, without
 
+pytestmark = pytest.mark.covered
+
 PRODUCTION = 1 << 60
 IDS = (1, 2, 3)
 SETTLE_SECONDS = 3

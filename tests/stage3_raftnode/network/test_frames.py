@@ -19,6 +19,8 @@ from raftnode.network.frames import (
 )
 from tests.support.frames import feed, parse_head
 
+pytestmark = pytest.mark.covered
+
 
 def feed_in_steps(decoder: FrameDecoder, data: bytes, step_bytes: int) -> list[bytes]:
     return [message for at in range(0, len(data), step_bytes) for message in feed(decoder, data[at : at + step_bytes])]

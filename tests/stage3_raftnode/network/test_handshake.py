@@ -8,10 +8,12 @@ from typing import Any
 import attrs
 import cbor2
 import pytest
+import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftnode.cluster_id import PREDECESSORS_MAX, new_nonce
+from raftnode.network.frames import frame
 from raftnode.network.handshake import (
     HIGHEST_VERSION,
     BadHello,
@@ -23,6 +25,7 @@ from raftnode.network.handshake import (
     ends,
     hash_members,
     is_ahead,
+    receive_hello,
     refusal_reason,
     send_hello,
     supersedes,
@@ -30,6 +33,8 @@ from raftnode.network.handshake import (
 from raftnode.network.links import Address
 from raftnode.versions import ClusterVersion
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX, MemoryNetwork
+
+pytestmark = pytest.mark.covered
 
 OURS = Hello(cluster="demo", server_id=1, cluster_id=77)
 FIELDS = [HIGHEST_VERSION, "demo", 1, 0, 0, "", HIGHEST_VERSION]
@@ -183,6 +188,23 @@ async def test_a_connection_without_room_for_a_hello_is_given_up() -> None:
     link.send(b"x" * (PIPE_BYTES_MAX - 10))
     with pytest.raises(OSError, match="no room"):
         send_hello(link, OURS)
+
+
+async def test_a_hello_may_arrive_in_parts(nursery: trio.Nursery, autojump_clock: trio.abc.Clock) -> None:
+    network = MemoryNetwork(Random(0))
+    address = Address("1", 9000)
+    listener = await network.host("1").listen(address)
+    await network.host("2").dial(address)
+    link = await listener.accept()
+    data = frame(encode_hello(OURS))
+
+    async def send_in_parts() -> None:
+        link.incoming.put_chunk(data[:10])
+        await trio.sleep(1)
+        link.incoming.put_chunk(data[10:])
+
+    nursery.start_soon(send_in_parts)
+    assert await receive_hello(link) == OURS
 
 
 def test_only_a_refusal_as_a_member_shows_later_members() -> None:

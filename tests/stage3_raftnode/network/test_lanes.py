@@ -7,6 +7,8 @@ import trio
 from raftnode.network.handshake import Lane, receive_hello, send_hello
 from tests.stage3_raftnode.network.transports import memory_members, start
 
+pytestmark = pytest.mark.covered
+
 LARGE = bytes(100_000)
 STUCK_US = 5_000_000
 

@@ -11,6 +11,8 @@ from raftnode.network.links import Address
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX
 from tests.stage3_raftnode.network.transports import Member, memory_members, receive, start
 
+pytestmark = pytest.mark.covered
+
 
 def numbered(member: Member) -> list[int]:
     return [int(message) for _, message in member.received]

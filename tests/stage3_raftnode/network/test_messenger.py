@@ -21,8 +21,6 @@ from tests.stage3_raftnode.network.memory_network import MemoryNetwork
 from tests.support.clusters import ROOT
 from tests.support.processes import Process
 
-pytestmark = pytest.mark.no_cover
-
 PATIENCE_SECONDS = 240
 
 

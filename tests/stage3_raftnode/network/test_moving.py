@@ -17,6 +17,8 @@ from raftnode.network.links import Address
 from tests.stage3_raftnode.network.memory_network import MemoryNetwork
 from tests.stage3_raftnode.network.transports import Member, without
 
+pytestmark = pytest.mark.covered
+
 OURS, LATER = 1 << 60, 1 << 61
 OLD = {1: "a", 2: "b", 3: "c"}
 NEW = {1: "x", 2: "y", 3: "z"}

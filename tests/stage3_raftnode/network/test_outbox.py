@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftnode.network.frames import FRAME_BYTES_MAX, HEAD_BYTES, Channel, FrameDecoder, frame
 from raftnode.network.outbox import CHUNK_BYTES, URGENT_BYTES_MAX, Outbox
 from tests.support.frames import feed, parse_head
+
+pytestmark = pytest.mark.covered
 
 
 def outbox(bulk_bytes_max: int = 10**9, urgent_count_max: int = 100) -> Outbox:

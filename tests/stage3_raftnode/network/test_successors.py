@@ -6,6 +6,8 @@ import trio
 from raftnode.network.handshake import Hello
 from tests.stage3_raftnode.network.transports import memory_members, start
 
+pytestmark = pytest.mark.covered
+
 OLD, NEW = 6, 9
 SUCCESSOR = {"cluster_id": NEW, "members_index": 20, "ended_clusters": f"{OLD}"}
 

@@ -19,7 +19,7 @@ from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX
 from tests.stage3_raftnode.network.transports import Member, memory_members, receive, start
 from tests.support.frames import feed
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.covered]
 
 
 def warnings(log: pytest.LogCaptureFixture) -> list[str]:

@@ -1,5 +1,0 @@
-"""The markers of this folder."""
-
-import pytest
-
-pytestmark = pytest.mark.covered
