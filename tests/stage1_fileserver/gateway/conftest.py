@@ -9,7 +9,7 @@ import pytest
 from tests.support.gateway import Web, alone, web_next_to
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def web() -> Iterator[Web]:
     with alone() as client_port, web_next_to(client_port) as web:
         yield web

@@ -18,25 +18,25 @@ pytestmark = pytest.mark.linux("FUSE")
 _numbers = itertools.count(1)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def address() -> Iterator[Address]:
     require_mounts()
     with standalone_server() as running:
         yield running
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def servers(address: Address) -> list[str]:
     return [str(address)]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def client(servers: list[str]) -> Iterator[Client]:
     with Client(servers) as connected:
         yield connected
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def mounts(servers: list[str], tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Mounted, Mounted]]:
     """Two mounts of all files."""
     place = tmp_path_factory.mktemp("mounts")
