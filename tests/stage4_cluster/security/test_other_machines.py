@@ -21,6 +21,7 @@ import pytest
 from fileserver import __version__
 from fileserver.client import Client, DeniedError
 from fileserver.host.process.programs import IMAGE_VARIABLE
+from tests.support import forks
 from tests.support.clusters import ROOT, program_command, program_environment, run_program
 from tests.support.processes import Process
 
@@ -37,7 +38,8 @@ def in_own_network(scenario: Callable[..., None], *paths: Path) -> None:
     if not shutil.which("ip") or subprocess.run([*ISOLATED, "true"], capture_output=True, check=False).returncode:
         pytest.skip("network namespaces aren't available")
     addresses = "".join(f"ip address add {each}/32 dev lo; " for each in (SERVER, MEMBER, PRIVATE, PUBLIC))
-    code = f"import sys, {__name__} as it; it.{scenario.__name__}(*map(it.Path, sys.argv[1:]))"
+    call = f"it.{scenario.__name__}(*map(it.Path, sys.argv[1:]))"
+    code = f"import sys, {forks.__name__} as forks, {__name__} as it; forks.install(); {call}"
     command = [*ISOLATED, "sh", "-ec", f'ip link set lo up; {addresses}"$@"', "sh", sys.executable, "-c", code, *paths]
     subprocess.run(command, cwd=ROOT, check=True, timeout=110)
 
