@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -30,31 +31,11 @@ from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
 from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.names import name_of
+from tests.support.forks import FORKED
 from tests.support.processes import Process
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
 MAX_FILE_BYTES: Final = 3 << 20
-_ALONE: Final = f"""
-from functools import partial
-import trio
-from fileserver.server.frontends.limits import Limits
-from fileserver.server.alone import serve_alone
-
-from fileserver.server.frontends.line import LineConversation
-
-def begin(self, *arguments, begin=LineConversation.__init__):
-    begin(self, *arguments)
-    self.is_relayed = True  # The gateway of the tests uses the port instead of private connections.
-
-LineConversation.__init__ = begin
-
-async def main():
-    async with trio.open_nursery() as nursery:
-        limits = Limits(max_file_bytes={MAX_FILE_BYTES})
-        print(await nursery.start(partial(serve_alone, port=0, limits=limits)), flush=True)
-
-trio.run(main)
-"""
 
 
 @attrs.frozen
@@ -114,7 +95,8 @@ class Web:
 @contextmanager
 def alone() -> Iterator[int]:
     """Run a server with an empty store, and yield its client port."""
-    with Process([sys.executable, "-c", _ALONE], cwd=ROOT, stdout=subprocess.PIPE, text=True) as server:
+    command = [sys.executable, "-m", "tests.support.relayed_server", str(MAX_FILE_BYTES)]
+    with Process(command, cwd=ROOT, env=os.environ | FORKED, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         try:
             yield int(server.stdout.readline())
