@@ -17,7 +17,6 @@ from random import Random
 from types import SimpleNamespace
 from typing import IO
 
-import attrs
 import pytest
 from hypothesis import HealthCheck, settings
 
@@ -91,10 +90,7 @@ def pytest_collection() -> Iterator[None]:
 
 def pytest_collection_finish() -> None:
     """Generate the model's methods now. Otherwise counts of lines and memory would depend on the order of the tests."""
-    for name, module in [*sys.modules.items()]:
-        for member in [*vars(module).values()] if name.startswith(("fileserver.", "lab.")) else ():
-            if isinstance(member, type):
-                attrs.has(member)
+    forks.generate_methods()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -248,8 +248,18 @@ def _import_programs() -> None:
         for module in pkgutil.walk_packages(import_module("fileserver.gateway").__path__, "fileserver.gateway."):
             if not module.name.endswith(".__main__"):
                 import_module(module.name)
+        import_module("fileserver.server.certificates.renewal")  # Each server with its own CA loads this.
+    generate_methods()
     gc.freeze()  # The collector writes to every object that it visits, so each fork would have to copy them all.
     gc.enable()
+
+
+def generate_methods() -> None:
+    """Let attrs generate the methods of the loaded types, which the model would otherwise leave to their first use."""
+    for name, module in [*sys.modules.items()]:
+        for member in [*vars(module).values()] if name.startswith(("fileserver.", "lab.")) else ():
+            if isinstance(member, type):
+                getattr(member, "__attrs_attrs__", None)
 
 
 def _serve(caller: socket.socket) -> tuple[_Request, list[int]]:
