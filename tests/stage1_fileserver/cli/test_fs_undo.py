@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from fileserver.client import Client
-from tests.support.full_net import write_more_than_fits
+from tests.support.net import write_more_than_fits
 from tests.support.programs import invoke
 
 
