@@ -44,7 +44,7 @@ const history = new History(servers);
 const files = new Files(servers, settings);
 const kept = new Kept(servers, files);
 const buckets = new Buckets(servers, files);
-const uploads = new Uploads(servers, cluster, files, kept);
+const uploads = new Uploads(servers, cluster, files, kept, history, rights);
 const users = new Users(servers);
 
 /** What every view gets. */

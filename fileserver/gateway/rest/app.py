@@ -143,6 +143,7 @@ class RestApi:
             "/page/*": _readable(page.file),
             "/rights": _readable(overviews.rights),
             "/sizes": _readable(overviews.folder_sizes),
+            "/room": _readable(overviews.room_in_net),
             "/left-behind": _readable(overviews.left_behind),
             "/buckets": _readable(bucket_routes.list_all),
             "/buckets/*": {

@@ -8,8 +8,11 @@ import pytest
 import trio
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
+from fileserver import testing
 from tests.support.browser import PATIENCE_SECONDS, Visit, chromium
 from tests.support.clusters import ProcessCluster
+from tests.support.net import turn_off_net
+from tests.support.programs import invoke
 
 
 @pytest.fixture(scope="module")  # While Playwright is open, other tests in its thread could not run asyncio.
@@ -35,6 +38,14 @@ def cluster(_lasting_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
     yield _lasting_cluster
     _lasting_cluster.check_alive()
     _lasting_cluster.check_logs()
+
+
+@pytest.fixture
+def without_net(server: testing.Cluster) -> Iterator[None]:
+    """For a file that has its own ``server``."""
+    turn_off_net(server.servers[0])
+    yield
+    assert invoke("fs", "--servers", server.servers[0], "keep", "--net-days", "7").returncode == 0
 
 
 @pytest.fixture

@@ -113,11 +113,11 @@ def test_restoring_a_version_leaves_the_deadline_alone(page: Page, client: Clien
     client.write("reverted", "one")
     client.write("reverted", "two", expires_in_seconds=5000)
     restore_oldest_version(page, "reverted")
-    press(page, "Revert")
     expect_notice(page, "is as it was")
     assert ttl(web, "reverted") > 4000
 
 
+@pytest.mark.usefixtures("without_net")
 def test_a_restored_file_is_not_silently_permanent(page: Page, client: Client, web: Web) -> None:
     client.write("token", "secret", expires_in_seconds=100)
     client.write("token", "overwritten")  # The history records no TTL for an overwritten version.
@@ -134,7 +134,6 @@ def test_undoing_the_deletion_of_permanent_files_mentions_no_expiry(page: Page, 
     client.write("lasting/a", "x")
     page.goto("/#/file/lasting/a")
     press(page, "Delete")
-    press(page.get_by_role("dialog"), "Delete")
     press(page, "Undo")
     expect(page.locator("#notices")).to_have_text("Undid the deletion of lasting/a")
     choose(page, "Delete all files")

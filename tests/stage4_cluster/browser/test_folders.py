@@ -18,6 +18,7 @@ from fileserver.client import Client
 from tests.support.browser import PATIENCE_SECONDS, Visit, button, choose
 from tests.support.clients.http import http
 from tests.support.clusters import ProcessCluster
+from tests.support.net import turn_off_net
 
 
 def target(path: str) -> str:
@@ -225,10 +226,8 @@ def test_the_keyboard_stays_in_place_after_a_deletion(cluster: ProcessCluster, v
     expect(names(page)).to_have_count(5)
     for key in ("Home", "ArrowDown", "ArrowDown", "Delete"):
         page.get_by_role("grid").press(key)
-    button(page.get_by_role("dialog"), "Delete").press("Enter")
     expect(names(page)).to_have_count(4)
     page.keyboard.press("Delete")
-    button(page.get_by_role("dialog"), "Delete").press("Enter")
     expect(names(page)).to_have_text(["a", "b", "e"])
 
 
@@ -312,6 +311,7 @@ def test_many_uploads_cover_nothing_and_are_cancelled_at_once(
 @pytest.fixture
 def forgetful() -> Iterator[testing.Cluster]:
     with testing.cluster(history_bytes=1 << 20) as cluster:
+        turn_off_net(cluster.servers[0])
         yield cluster
 
 
@@ -357,7 +357,6 @@ def test_a_private_file_stays_private(cluster: ProcessCluster, visit: Visit) -> 
         assert attributes_after_the_next_write() == private
         expect(page.get_by_label("Content", exact=True)).to_have_text("two")
         button(page, "Delete").click()
-        button(page.get_by_role("dialog"), "Delete").click()
         button(page, "Undo").click()
         assert attributes_after_the_next_write() == private
 
@@ -372,5 +371,4 @@ def test_a_private_file_stays_private(cluster: ProcessCluster, visit: Visit) -> 
         page = visit(f"#/file/{name}?history")
         page.get_by_role("list", name="Versions").get_by_role("button").last.click()
         button(page, "Revert to this version").click()
-        button(page, "Revert").click()
         assert attributes_after_the_next_write() == {**private, "mtime": "1"}

@@ -1,4 +1,4 @@
-"""The page says when a change may be final, and only then."""
+"""Without the safety net, the page says when a change may be final, and only then."""
 
 import pytest
 from playwright.sync_api import expect
@@ -6,11 +6,13 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from tests.support.browser import button, choose
+from tests.support.net import turn_off_net
 
 
 @pytest.fixture(scope="module")
 def server():
     with testing.cluster(history_bytes=1 << 20) as cluster:
+        turn_off_net(cluster.servers[0])
         yield cluster
 
 

@@ -54,8 +54,6 @@ def test_creating_renaming_moving_and_deleting(window, cluster, client):
 
     window.open(f"{cluster.url()}/#/file/shop/archive/new.txt")
     window.click("Delete")
-    window.expect("this may be final")
-    window.click("Delete")
     window.click("Undo")
     window.expect("Undid the deletion of shop/archive/new.txt")
     assert client.read("shop/archive/new.txt").content == b"hello"
@@ -94,8 +92,6 @@ def test_uploading_searching_and_restoring(window, cluster, client, tmp_path):
     window.expect("a mistake")
     window.send("ElementClick", id=window.find("[aria-label=Versions] li:nth-child(2) button"))
     window.click("Revert to this version")
-    window.expect("this may be final")
-    window.click("Revert")
     until(lambda: client.read(stored.name).content == upload.read_bytes(), window.text)
 
 

@@ -274,12 +274,10 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: ProcessCluster,
     versions.nth(1).click()
     expect(versions.nth(1)).to_be_focused()
     page.get_by_role("button", name="Revert to this version").click()
-    page.get_by_role("dialog").get_by_role("button", name="Revert").click()
     expect(versions).to_have_count(3)
     page.locator("#notices").get_by_role("button", name="Close").click()
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
     page.get_by_role("button", name="Delete", exact=True).click()
-    page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     page.get_by_role("button", name="Undo", exact=True).click()
     expect(page.get_by_text("Undid the deletion of old-times")).to_be_visible()
     expect(page.get_by_role("row", name="old-times")).to_be_visible()
@@ -374,7 +372,6 @@ def test_everything_works_with_the_keyboard(cluster: ProcessCluster, visit: Visi
     keyboard.press("Escape")
     expect(page.get_by_role("grid", name="Files")).to_be_focused()
     keyboard.press("Delete")
-    page.get_by_role("dialog").get_by_role("button", name="Delete").press("Enter")
     expect(page.get_by_text("Deleted keys/first.txt")).to_be_visible()
 
 

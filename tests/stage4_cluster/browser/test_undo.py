@@ -161,6 +161,7 @@ def test_a_file_that_was_deleted_twice_comes_back_as_it_was_last(page: Page, cli
     assert texts(client, "twice/") == {"stays": "x", "other": "only", "a": "second", "last": "only"}
 
 
+@pytest.mark.usefixtures("without_net")
 def test_a_change_that_only_a_rule_has_kept_is_undone(page: Page, client: Client) -> None:
     client.keep("ancient/")
     for text in ("good", "bad"):
@@ -176,6 +177,7 @@ def test_a_change_that_only_a_rule_has_kept_is_undone(page: Page, client: Client
     assert client.read("ancient/a").text == "good"
 
 
+@pytest.mark.usefixtures("without_net")
 def test_only_a_deletion_without_versioning_is_called_final(page: Page, client: Client) -> None:
     client.keep("mixed/kept/")
     for name in ("kept/a", "kept/b", "plain"):
@@ -198,6 +200,7 @@ def test_only_a_deletion_without_versioning_is_called_final(page: Page, client: 
     expect(page.get_by_role("dialog")).to_contain_text("Versioning is off for 1 of them, so this may be final")
 
 
+@pytest.mark.usefixtures("without_net")
 def test_the_undo_in_a_notice_offers_the_files_that_the_history_still_has(page: Page, client: Client) -> None:
     photos = {f"large/{number}": bytes([number]) * (300 << 10) for number in range(6)}
     for name, content in photos.items():
@@ -246,7 +249,7 @@ def test_filtered_changes_are_undone_as_previewed(page: Page, client: Client, se
         dialog = preview(page, User="script", Folder="team")
         effects = ["back 1 fileteam/deleted", "versionteam/replaced", "createdteam/created", "copyteam/corrected"]
         expect(dialog.get_by_role("listitem")).to_contain_text(effects)
-        expect(dialog).to_contain_text("Versioning is off for 2 files that this replaces or deletes")
+        expect(dialog).not_to_contain_text("final")
         expect(page.get_by_text("4 changes, newest first")).to_be_visible()
         script.write("team/unseen", "later")
     answer(page, "Undo 3 files")
@@ -262,6 +265,7 @@ def test_a_period_without_changes_offers_no_undo(page: Page, client: Client) -> 
     expect(dialog.get_by_role("button")).to_have_text(["Close"])
 
 
+@pytest.mark.usefixtures("without_net")
 def test_half_an_undo_spares_the_copies_of_lost_files(page: Page, client: Client, server: testing.Cluster) -> None:
     photos = {number: bytes([number]) * (300 << 10) for number in range(6)}
     for number, content in photos.items():
@@ -343,6 +347,7 @@ def test_a_file_in_the_way_does_not_keep_others_from_moving_back(page: Page, cli
     assert texts(client, "sorting/") == {"a": "a", "b": "another file", "done/b": "b"}
 
 
+@pytest.mark.usefixtures("without_net")
 def test_undoing_a_deletion_offers_the_files_that_the_history_still_has(page: Page, client: Client) -> None:
     for number in range(6):
         client.write(f"partly/{number}", bytes([number]) * (300 << 10))
@@ -403,6 +408,7 @@ def test_exactly_the_listed_overwrites_are_undone_whatever_the_browsers_clock_sa
     assert [*texts(client, folder).values()] == ["good"] * 200
 
 
+@pytest.mark.usefixtures("without_net")
 def test_a_list_says_if_it_is_incomplete_and_versioning_completes_it(page: Page, client: Client) -> None:
     client.keep("rolled/kept/")
     for name in ("kept/a", "plain"):

@@ -367,7 +367,6 @@ def test_a_user_with_one_bucket_can_undo_changes_and_a_reader_is_not_offered_tha
             expect(page.get_by_label("Content", exact=True)).to_have_text("1")
             if user == "writer":
                 button(page, "Delete").click()
-                button(page.get_by_role("dialog"), "Delete").click()
                 expect(page.get_by_text("Deleted photos/a")).to_be_visible()
             page.goto("/#/changes")
             page.get_by_role("main").get_by_label("User", exact=True).fill("writer")

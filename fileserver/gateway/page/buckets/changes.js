@@ -5,6 +5,7 @@ import { ask, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
+import { activeNet } from "../past/safety.js";
 import { ANYONE } from "../users/requests.js";
 import { formatPolicy } from "./descriptions.js";
 import { nameOf } from "./requests.js";
@@ -116,13 +117,14 @@ async function chargedBytes({ buckets, kept }, bucket) {
   return ownRules.reduce((sum, rule) => sum + rule.kept_bytes, usage.bytes);
 }
 
-export async function changeExpiry({ buckets }, bucket, details) {
+export async function changeExpiry(page, bucket, details) {
+  const { buckets } = page;
   const oldDays = expiryDaysOf(details);
   const field = numberField("expiry-days", oldDays, { autofocus: true });
   const days = () => numberIn(field);
   const isRemoval = (pressed) => pressed === "remove";
   const run = async (pressed) => {
-    if (!isRemoval(pressed) && !(await confirmExpiry(buckets, bucket, details, days()))) return false;
+    if (!isRemoval(pressed) && !(await confirmExpiry(page, bucket, details, days()))) return false;
     await buckets.change(bucket, { expiry_days: isRemoval(pressed) ? 0 : days() }, details.lifecycle.etag);
     return true;
   };
@@ -148,7 +150,7 @@ function expiryDaysOf({ lifecycle }) {
 }
 
 /** Return whether to set an expiry. Ask first if it deletes files sooner than the current one. */
-async function confirmExpiry(buckets, bucket, details, days) {
+async function confirmExpiry({ buckets, cluster }, bucket, details, days) {
   if (days >= (expiryDaysOf(details) ?? Infinity)) return true;
   // Another admin may have ended the versioning while the dialog was open.
   const [usage, { versioned }] = await Promise.all([buckets.usage(bucket, { days }), buckets.details(bucket)]);
@@ -156,11 +158,12 @@ async function confirmExpiry(buckets, bucket, details, days) {
   const deletion = `${plural(due, "file")} will be deleted at once or by midnight UTC`;
   let now = due > 0 ? `${deletion}.` : "No file is that old yet.";
   if (!usage.is_complete) now = `At least ${deletion}, and possibly many more.`;
+  const unlessInNet = activeNet(cluster) ? ", unless the safety net still has them" : "";
   return confirmDanger(`Delete files after ${plural(days, "day")}?`, "Let files expire", [
     `This applies to all future files, and to the ${describeUsage(usage)} in the bucket. ${now}`,
     versioned
       ? "Versioning keeps the last version of an expired file, within its own limits."
-      : "Versioning is off, so expired files are gone for good.",
+      : `Versioning is off, so expired files are gone for good${unlessInNet}.`,
   ]);
 }
 

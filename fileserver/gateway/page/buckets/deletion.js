@@ -4,10 +4,12 @@ import { currentAddress, folderAddress } from "../addresses.js";
 import { protectionBadges } from "../file/fate.js";
 import { countFiles, removeAll } from "../files/bulk.js";
 import { shownPath } from "../files/paths.js";
-import { confirmDeletion, pathField, someOf } from "../files/questions.js";
+import { confirmDeletion, netKeeps, pathField, someOf } from "../files/questions.js";
 import { ask, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
+import { activeNet, safetyOfRemoving } from "../past/safety.js";
+import { notifyUndone, undoAction } from "../past/undo.js";
 import { nameOf } from "./requests.js";
 
 const WHAT_REMAINS =
@@ -26,20 +28,36 @@ export async function deleteBucket(page, bucket) {
   const remains = [element("p", { class: "hint" }, WHAT_REMAINS), ...(await warningsAboutUsers(page, bucket, details))];
   const isEmpty = entries.every((entry) => isMarker(entry, bucket));
   const title = `Delete the bucket ${name}?`;
-  if (isEmpty && !(await confirmDeletion(title, "It has no files.", ...remains))) return false;
+  const inNet = noteAboutNet(page, bucket);
+  if (isEmpty && !(await confirmDeletion(title, "It has no files.", inNet, ...remains))) return false;
   // Only the server knows whether kept versions are in the way.
   const isDeleted = isEmpty && (await buckets.remove(bucket));
+  let undo = null;
   if (!isDeleted) {
     refuseIfProtected(bucket, details, entries);
-    if (!(await confirmEmptying(name, entries, details, remains))) return false;
-    await empty(page, bucket, await listIfUnchanged(page, bucket, details, entries), details);
+    // Emptying a versioned bucket purges it, and that includes the safety net.
+    const isFinal = details.has_rules || (await safetyOfRemoving(page, entries)).final.length > 0;
+    const notes = details.has_rules ? remains : [inNet, ...remains];
+    if (!(await confirmEmptying(name, entries, details, notes, isFinal))) return false;
+    const periods = await empty(page, bucket, await listIfUnchanged(page, bucket, details, entries), details);
+    const report = (total) => notifyUndone(`The files of ${name} are back, without the bucket's settings`, total);
+    if (!isFinal) undo = undoAction(page, periods, report);
     if (!(await buckets.remove(bucket))) {
       throw new Error(`${name} wasn't deleted, because it still has protected versions, or a client is writing to it.`);
     }
   }
   if (currentAddress().path.startsWith(bucket)) location.hash = folderAddress("");
-  notify(`Deleted the bucket ${name}`);
+  notify(`Deleted the bucket ${name}`, { action: undo });
   return true;
+}
+
+/** Say that the safety net outlasts the bucket, if there is one. */
+function noteAboutNet({ cluster }, bucket) {
+  const net = activeNet(cluster);
+  if (net === null) return "";
+  const risk = "Users who may write to a new bucket of this name can read them, unless an admin runs ";
+  const command = element("code", {}, `quintet-fs purge -r ${shownPath(bucket)}`);
+  return element("p", { class: "hint" }, `${netKeeps("deleted files", net.days)} ${risk}`, command, ".");
 }
 
 /** Name the users with permissions for just this bucket. A forgotten key would reach a later bucket of its name. */
@@ -85,16 +103,17 @@ async function listIfUnchanged({ buckets, files }, bucket, oldDetails, oldEntrie
   return entries;
 }
 
-async function confirmEmptying(name, entries, { has_rules: hasRules }, remains) {
+async function confirmEmptying(name, entries, { has_rules: hasRules }, remains, isFinal) {
   const bytes = entries.reduce((sum, each) => sum + each.size, 0);
   const number = countFiles(entries);
   const contents = [number > 0 && `${plural(number, "file")} (${size(bytes)})`, hasRules && "all kept versions"];
   const lost = contents.filter(Boolean).join(" and ") || "its empty folders";
+  const finality = isFinal ? " This can't be undone." : "";
   const field = pathField("bucket-name", "", 0);
   const pressed = await ask({
     title: `Empty and delete ${name}?`,
     content: [
-      element("p", {}, `Only an empty bucket can be deleted, so this first deletes ${lost}. This can't be undone.`),
+      element("p", {}, `Only an empty bucket can be deleted, so this first deletes ${lost}.${finality}`),
       hasRules ? element("p", { class: "hint" }, "An S3 client would have to delete the bucket's versions too.") : "",
       ...remains,
       element("label", { for: field.id }, "Type the bucket's name to confirm"),
@@ -106,17 +125,18 @@ async function confirmEmptying(name, entries, { has_rules: hasRules }, remains) 
   return pressed !== null;
 }
 
-/** Remove the files that the user was told about, and all kept versions. */
+/** Remove the files that the user was told about, and all kept versions. Return the periods of the deletions. */
 async function empty({ files, kept }, bucket, entries, { has_rules: hasRules }) {
   // Without a marker, the bucket would vanish with its last file, and leave its settings behind.
   const marker = entries.find(({ path }) => path === bucket);
   if (marker === undefined || marker.size > 0) await files.write(bucket, "", marker?.version ?? null);
   if (hasRules) await kept.purge(bucket); // If protection prevents this, the files are still there.
   const doomed = entries.filter((entry) => entry !== marker);
-  const { done } = await removeAll(files, doomed.filter(({ isLock }) => !isLock));
+  const { done, periods } = await removeAll(files, doomed.filter(({ isLock }) => !isLock));
   if (done.length < doomed.length) {
     const left = plural(doomed.length - done.length, "file");
     throw new Error(`The bucket wasn't deleted, because ${left} changed or couldn't be deleted. The others are gone.`);
   }
   if (hasRules) await kept.purge(bucket);
+  return periods;
 }

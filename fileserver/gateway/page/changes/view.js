@@ -162,7 +162,7 @@ export class ChangesView {
     if (shown.length === 0 && list !== null) return setText(this.#summary, "No change matches.");
     const none = keepsHistory
       ? "No changes to show yet. They appear here as they are made."
-      : "This cluster keeps no history. Fill in the filter to see what versioning has kept.";
+      : "This cluster keeps no history. Fill in the filter to see the changes that are still known.";
     const others = skipped > 0 && list === null ? `. ${plural(skipped, "other")} came too fast to be shown` : "";
     const older = list === null ? ". Fill in the filter to look further back." : "";
     setText(this.#summary, shown.length > 0 ? `${plural(shown.length, "change")}, newest first${others}${older}` : none);

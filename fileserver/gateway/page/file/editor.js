@@ -8,7 +8,7 @@ import { shownPath } from "../files/paths.js";
 import { icon } from "../parts/icons.js";
 import { keyName } from "../parts/keys.js";
 import { Conflict } from "../files/requests.js";
-import { withoutVersioning } from "../past/undo.js";
+import { safetyOfOverwriting } from "../past/safety.js";
 import { conflictView } from "./conflict.js";
 import { UTF_8, decode, describeEncoding, encode } from "./encodings.js";
 import { notifyBack } from "./expiry.js";
@@ -108,7 +108,7 @@ export class Editor {
     const draft = this.#page.settings.draft(this.#path);
     this.#draft = draft;
     this.#edit(file);
-    if (file !== null) this.#isKept().then((isKept) => (this.#finality.hidden = isKept));
+    if (file !== null) this.#isKept(file).then((isKept) => (this.#finality.hidden = isKept));
     // The drafts of release 0.7.0 and earlier include the BOM.
     if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
     this.#showState();
@@ -116,10 +116,10 @@ export class Editor {
     if (draft !== null && draft.version !== this.#version) await this.#resumeOutdated(draft, file);
   }
 
-  /** Return whether a rule is known to keep the version that a save replaces. */
-  async #isKept() {
-    const unkept = await withoutVersioning(this.#page, [{ path: this.#path }]).catch(() => null);
-    return unkept?.length === 0;
+  /** Return whether a rule or the safety net is known to keep the version that a save replaces. */
+  async #isKept({ size, expiresAtMs }) {
+    const safety = await safetyOfOverwriting(this.#page, [{ path: this.#path, size, expiresAtMs }]).catch(() => null);
+    return safety?.final.length === 0;
   }
 
   /** Continue a draft of an earlier version. Merging needs that version's text, if it is still kept. */
@@ -386,8 +386,9 @@ export class Editor {
   async #compare(version) {
     this.#keep();
     await attempt(async () => {
-      const [present, isKept] = await Promise.all([this.#page.files.read(this.#path), this.#isKept()]);
+      const present = await this.#page.files.read(this.#path);
       if (present === null) return this.#warn(null);
+      const isKept = await this.#isKept(present);
       const change = this.#page.history.change(version);
       const theirs = decode(present.bytes);
       const view = conflictView({

@@ -6,7 +6,7 @@ import { element, fill, setText } from "../parts/elements.js";
 import { remaining } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
-import { withoutVersioning } from "../past/undo.js";
+import { safetyOfRemoving } from "../past/safety.js";
 
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
 const NUMBER_MAX = 1000000;
@@ -40,10 +40,11 @@ export function notifyBack(page, path, text, { hasExpiry, isBackPermanent }, und
 
 async function changeExpiry(page, path) {
   await attempt(async () => {
-    const [file, unkept] = await Promise.all([page.files.info(path), withoutVersioning(page, [{ path }])]);
+    const file = await page.files.info(path);
     if (file === null) throw new Error("The file no longer exists.");
     if (file.isLock) throw new Error("This is a held lock. Only its holder can change when it expires.");
-    const chosen = await askForExpiry(file.expiresAtMs, unkept.length === 0);
+    const { final } = await safetyOfRemoving(page, [file]);
+    const chosen = await askForExpiry(file.expiresAtMs, final.length === 0);
     if (chosen === undefined) return;
     await page.files.expire(path, file.version, chosen);
     page.history.expiryChanged(path, chosen);

@@ -5,7 +5,8 @@ import { finalityWarning } from "../files/questions.js";
 import { confirmDanger } from "../parts/dialogs.js";
 import { size } from "../parts/format.js";
 import { askingBeforeLoss } from "../past/losses.js";
-import { isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
+import { isRecorded, safetyOfRemoving } from "../past/safety.js";
+import { notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { notifyBack } from "./expiry.js";
 
 /** Replace the `current` file, which is null if there is none. Ask first unless it is kept. */
@@ -16,7 +17,7 @@ export async function revertFile(page, path, version, current) {
   if (isHeld || (await kept.isLock(path, version))) {
     throw new Error("A lock can't be reverted or replaced, because it belongs to a running process.");
   }
-  const mayBeFinal = current !== null && (await withoutVersioning(page, [{ path }])).length > 0;
+  const mayBeFinal = current !== null && (await safetyOfRemoving(page, [{ path, size: current.size }])).final.length > 0;
   if (mayBeFinal && !(await confirmRevert(name, version, current))) return;
   const canUndo = await isRecorded(page, path);
   // The user has accepted the loss of the current version, and the revert replaces no other.

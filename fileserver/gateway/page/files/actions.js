@@ -5,7 +5,8 @@ import { refuseInvalidBuckets } from "../buckets/requests.js";
 import { notifyBack } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
-import { isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
+import { isRecorded, safetyOfRemoving } from "../past/safety.js";
+import { notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { asFolder, folderOf, shownPath, whyInvalidPath, whyMistyped } from "./paths.js";
 import { confirmDeletion, finalityWarning, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
@@ -59,11 +60,11 @@ async function refuseExisting(files, path) {
 }
 
 /** Delete a file if it still has the version of its entry, and offer to undo that. Ask first unless it is kept. */
-export async function deleteFile(page, { path, version }) {
+export async function deleteFile(page, { path, version, size }) {
   const { files, kept, settings } = page;
   const name = shownPath(path);
   await attempt(async () => {
-    const isKept = (await withoutVersioning(page, [{ path }])).length === 0;
+    const isKept = (await safetyOfRemoving(page, [{ path, size }])).final.length === 0;
     const isLock = await kept.isLock(path, version);
     const warnings = [
       isLock && "This is a lock. The program that holds it loses it, and that can't be undone.",

@@ -4,9 +4,10 @@ import { currentAddress, folderAddress } from "../addresses.js";
 import { isBucket } from "../buckets/requests.js";
 import { attempt, notify } from "../parts/dialogs.js";
 import { count, plural, size } from "../parts/format.js";
-import { complain, isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
+import { isRecorded, safetyOfRemoving } from "../past/safety.js";
+import { complain, notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { folderOf, parentOf, shownPath } from "./paths.js";
-import { confirmDeletion, finalityWarning, someOf } from "./questions.js";
+import { confirmDeletion, finalityWarning, netHint, someOf } from "./questions.js";
 
 /** An undo takes back this many files atomically. */
 const DELETED_AT_ONCE = 500;
@@ -24,11 +25,12 @@ export async function deleteEntries(page, entries) {
   const bytes = all.reduce((sum, each) => sum + each.size, 0);
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
   const names = folder ? null : someOf(entries.map(({ path }) => path));
-  const unkept = await attempt(() => withoutVersioning(page, all));
-  if (unkept === undefined) return;
-  const subject = unkept.length === all.length ? "them" : `${count(countFiles(unkept))} of them`;
-  const warning = countFiles(unkept) > 0 && finalityWarning(countFiles(all) === 1 ? "this file" : subject);
-  if (!(await confirmDeletion(titleFor(entries), names, text, warning))) return;
+  const safety = await attempt(() => safetyOfRemoving(page, all));
+  if (safety === undefined) return;
+  const finals = countFiles(safety.final);
+  const subject = finals === countFiles(all) ? "them" : `${count(finals)} of them`;
+  const warning = finals > 0 && finalityWarning(countFiles(all) === 1 ? "this file" : subject);
+  if (!(await confirmDeletion(titleFor(entries), names, text, warning, netHint("deleted files", safety)))) return;
   if (currentAddress().path === folder && !isBucket(folder)) location.hash = folderAddress(parentOf(folder));
   const canUndo = await attempt(() => isRecorded(page, entries[0].path));
   const expiring = await countExpiring(files, entries).catch(() => Infinity);

@@ -6,7 +6,8 @@ import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
-import { complain, isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
+import { isRecorded, safetyOfRemoving } from "../past/safety.js";
+import { complain, notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { confirmLeavingSettings } from "./left_behind.js";
 import { forEach } from "./parallel.js";
 import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath, whyMistyped } from "./paths.js";
@@ -100,13 +101,13 @@ function otherJournals([database, ...journals]) {
 /** Return whether the user wants some moves although their targets exist. */
 async function confirmReplacing(page, moves) {
   const replaced = await Promise.all(moves.map((each) => filesReplacedBy(page.files, each)));
-  const unkept = await withoutVersioning(page, replaced.flat());
-  return (await askToReplace(moves.map(({ to }) => to), unkept)) === "replace";
+  const safety = await safetyOfRemoving(page, replaced.flat());
+  return (await askToReplace(moves.map(({ to }) => to), safety)) === "replace";
 }
 
 /** Return the files that a move to an existing path replaces. A folder's marker has nothing to lose. */
 async function filesReplacedBy(files, { path, isFolder, to }) {
-  if (!isFolder) return [{ path: to }];
+  if (!isFolder) return [await files.info(to)].filter(Boolean);
   const [sources, targets] = await Promise.all([path, to].map((folder) => files.list(folder, { isRecursive: true })));
   const arriving = new Set(sources.map((source) => to + source.path.slice(path.length)));
   return targets.filter((target) => arriving.has(target.path) && (target.size > 0 || !target.path.endsWith("/")));

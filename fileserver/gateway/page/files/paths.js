@@ -64,3 +64,10 @@ export function whyMistyped(path, known) {
 export function starred(prefix) {
   return /(^|[/_.:-])$/.test(prefix) ? prefix : `${prefix}*`;
 }
+
+/** Return the smallest folder that has all of these paths, or the path itself if it is the only one. */
+export function commonPrefix(paths) {
+  let prefix = folderOf(paths[0]);
+  while (!paths.every((path) => path.startsWith(prefix))) prefix = parentOf(prefix);
+  return paths.length === 1 ? paths[0] : prefix;
+}

@@ -23,22 +23,34 @@ export function finalityWarning(subject, action = "this") {
   return element("p", { class: "note warn" }, `Versioning is off for ${subject}, so ${action} may be final.`);
 }
 
+/** Say for how long the safety net keeps something. */
+export function netKeeps(what, days) {
+  return `The safety net keeps ${what} for ${plural(days, "day")}, as space permits.`;
+}
+
+/** Return a hint that the safety net keeps something, or nothing unless it gets all that versioning doesn't. */
+export function netHint(what, { final, netDays }) {
+  return final.length === 0 && netDays > 0 ? element("p", { class: "hint" }, netKeeps(what, netDays)) : "";
+}
+
 /**
  * Ask what to do about paths that exist already. Return "replace", "skip" or null.
  *
- * @param {Entry[]} unkept the files that would be replaced, and that no rule keeps
+ * @param {Safety} safety of the files that would be replaced
  */
-export function askToReplace(paths, unkept) {
+export function askToReplace(paths, safety) {
   const hasFolders = paths.some((path) => path.endsWith("/"));
-  const isFinal = unkept.length > 0;
-  const subject = paths.length === 1 && !hasFolders ? "this file" : someOf(unkept.map(({ path }) => path));
+  const isFinal = safety.final.length > 0;
+  const isVersioned = !isFinal && safety.netDays === 0;
+  const subject = paths.length === 1 && !hasFolders ? "this file" : someOf(safety.final.map(({ path }) => path));
   return ask({
     title: `Replace ${plural(paths.length, hasFolders ? "item" : "file")}?`,
     content: [
       element("p", {}, `${someOf(paths)} ${paths.length === 1 ? "exists" : "exist"} already.`),
       hasFolders ? element("p", {}, "Folders are merged, and files with the same path are replaced.") : "",
       isFinal ? finalityWarning(subject) : "",
-      isFinal || hasFolders ? "" : element("p", { class: "hint" }, "Versioning keeps the replaced content."),
+      netHint("the replaced content", safety),
+      isVersioned && !hasFolders ? element("p", { class: "hint" }, "Versioning keeps the replaced content.") : "",
     ],
     buttons: [
       { name: "skip", text: paths.length === 1 ? "Skip it" : "Skip them" },

@@ -10,6 +10,7 @@ import { labelledButton } from "../parts/icons.js";
 import { Menu, menuItem } from "../parts/menu.js";
 import { createFile, createFolder } from "./actions.js";
 import { chooseDeletionToUndo } from "../past/deletions.js";
+import { activeNet } from "../past/safety.js";
 import { deleteEntries } from "./bulk.js";
 import { download } from "./downloads.js";
 import { move, rename } from "./moves.js";
@@ -48,7 +49,7 @@ export class Toolbar {
 
   /** Offer what the user may do with a folder. */
   show(folder, { isEmpty, isMissing, isSearching, mayCreateBucket, mayDeleteBucket }) {
-    const { rights, history } = this.#page;
+    const { rights, history, cluster } = this.#page;
     this.#folder = folder;
     const isTop = folder === "";
     const mayAdd = rights.mayAddTo(folder);
@@ -56,7 +57,7 @@ export class Toolbar {
     const isOffered = {
       newBucket: mayCreateBucket && isTop,
       upload: mayAdd,
-      undo: rights.mayChangeIn(folder) && !isSearching && history.keepsHistory,
+      undo: rights.mayChangeIn(folder) && !isSearching && (history.keepsHistory || activeNet(cluster) !== null),
       history: !isSearching && rights.mayReadIn(folder),
       uploadFolder: mayAdd,
       newFolder: mayAdd && !isTop,

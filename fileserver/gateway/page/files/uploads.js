@@ -1,13 +1,14 @@
 /** Uploads files that are chosen or dropped, with progress, and goes on with another server if one dies. */
 
 import { refuseInvalidBuckets } from "../buckets/requests.js";
-import { attempt } from "../parts/dialogs.js";
+import { attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
-import { size } from "../parts/format.js";
-import { complain, withoutVersioning } from "../past/undo.js";
-import { whyInvalidPath } from "./paths.js";
+import { plural, size } from "../parts/format.js";
+import { isRecorded, safetyOfOverwriting } from "../past/safety.js";
+import { complain, notifyUndone, periodOf, undoAction } from "../past/undo.js";
+import { shownPath, whyInvalidPath } from "./paths.js";
 import { askToReplace } from "./questions.js";
-import { fileTarget } from "./requests.js";
+import { fileTarget, versionOf } from "./requests.js";
 import { UploadProgress } from "./upload_progress.js";
 
 /** Browsers allow six connections per server, and the rest of the page needs some. */
@@ -18,12 +19,14 @@ export class Uploads {
   /** Those that wait, the next one last. */
   #queue = [];
   #running = 0;
+  /** The replacements for which no Undo has been offered yet: `{path, version}`. */
+  #replaced = [];
   #cancelled = new AbortController();
   #beforeUnload = (event) => this.#running > 0 && event.preventDefault();
   #progress = new UploadProgress({ oncancel: () => this.#cancelAll(), onretry: (failed) => this.#retry(failed) });
 
-  constructor(servers, cluster, files, kept) {
-    this.#page = { servers, cluster, files, kept };
+  constructor(servers, cluster, files, kept, history, rights) {
+    this.#page = { servers, cluster, files, kept, history, rights };
     // A file that is dropped next to the target would replace the page.
     for (const type of ["dragover", "drop"]) addEventListener(type, (event) => event.preventDefault());
     addEventListener("beforeunload", this.#beforeUnload);
@@ -77,8 +80,8 @@ export class Uploads {
       .filter(({ path }) => !isLock(path) && !(path.endsWith("/") && present.has(path)))
       .map(({ file, path }) => ({ file, path, folder, version: present.get(path)?.version ?? null }));
     const existing = uploads.filter(({ version }) => version !== null);
-    const unkept = await withoutVersioning(this.#page, existing);
-    const answer = existing.length > 0 ? await askToReplace(existing.map(({ path }) => path), unkept) : "replace";
+    const safety = await safetyOfOverwriting(this.#page, existing.map(({ path }) => present.get(path)));
+    const answer = existing.length > 0 ? await askToReplace(existing.map(({ path }) => path), safety) : "replace";
     const wanted = uploads.filter(({ version }) => version === null || answer === "replace");
     if (answer === null || wanted.length === 0) return;
     this.#progress.add(wanted);
@@ -105,6 +108,7 @@ export class Uploads {
 
   /** Cancel all uploads, and let the page close without a question. */
   abandon() {
+    this.#replaced = [];
     this.#cancelAll();
     removeEventListener("beforeunload", this.#beforeUnload);
   }
@@ -127,8 +131,18 @@ export class Uploads {
         .finally(() => {
           this.#running -= 1;
           this.#startNext();
+          if (this.#running === 0) attempt(() => this.#offerUndo(this.#replaced.splice(0)));
         });
     }
+  }
+
+  /** Offer to bring back the content that some uploads have replaced. The new files among the uploads stay. */
+  async #offerUndo(replaced) {
+    if (replaced.length === 0 || !(await isRecorded(this.#page, replaced[0].path))) return;
+    const periods = replaced.toReversed().map(({ path, version }) => periodOf(version, [path]));
+    const report = (total) => notifyUndone(`Undid the replacement of ${plural(total.undone, "file")}`, total);
+    const what = replaced.length === 1 ? shownPath(replaced[0].path) : plural(replaced.length, "file");
+    notify(`Replaced ${what}`, { action: undoAction(this.#page, periods, report, { areIndependent: true }) });
   }
 
   async #upload(upload, cancelled) {
@@ -144,11 +158,13 @@ export class Uploads {
       return send(new URL(fileTarget(path), base), file, headers, show, [givenUp, cancelled]);
     };
     show(0);
-    let status;
-    do status = await servers.onAnyServer(sendTo, cancelled);
-    while (status === 401 && (await servers.signIn()));
+    let answer;
+    do answer = await servers.onAnyServer(sendTo, cancelled);
+    while (answer.status === 401 && (await servers.signIn()));
+    const { status } = answer;
     // Without a key, the 412 may be due to an attempt whose connection was lost.
     if (status >= 400 && !(status === 412 && (await files.has(path, file)))) throw new Error(explain(status));
+    if (status < 300 && version !== null) this.#replaced.push({ path, version: versionOf(answer) });
     servers.noteEdit();
   }
 }
@@ -158,7 +174,7 @@ function relativePathOf({ name, webkitRelativePath: path }) {
   return path.slice(0, -name.length) + name;
 }
 
-/** Send a file, and return the status. XMLHttpRequest tells the progress of uploads, which fetch doesn't. */
+/** Send a file, and return the `status` and the ETag in `headers`. XMLHttpRequest tells the progress of uploads, which fetch doesn't. */
 function send(url, file, headers, show, signals) {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
@@ -166,7 +182,7 @@ function send(url, file, headers, show, signals) {
     request.withCredentials = true;
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
     request.upload.onprogress = (event) => show(event.loaded);
-    request.onload = () => resolve(request.status);
+    request.onload = () => resolve({ status: request.status, headers: new Map([["ETag", request.getResponseHeader("ETag")]]) });
     request.onerror = () => reject(new TypeError("the connection was lost"));
     request.onabort = request.onerror;
     const [signal, abort] = [AbortSignal.any(signals), () => request.abort()];

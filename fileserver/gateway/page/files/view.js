@@ -14,6 +14,7 @@ import { count, plural, size } from "../parts/format.js";
 import { icon, iconButton, labelledButton } from "../parts/icons.js";
 import { keyName } from "../parts/keys.js";
 import { LongList } from "../parts/long_list.js";
+import { activeNet } from "../past/safety.js";
 import { deleteFile } from "./actions.js";
 import { deleteEntries } from "./bulk.js";
 import { download } from "./downloads.js";
@@ -52,6 +53,7 @@ export class FilesView {
   #order = "name";
   #isReversed = false;
   #isOutage = false;
+  #hasNet = false;
   #hasOnlyBuckets = false;
   #closed = new AbortController();
   #search = element("input", {
@@ -150,6 +152,7 @@ export class FilesView {
     for (const source of [page.cluster, page.servers]) {
       source.addEventListener("change", () => isOutage(page) !== this.#isOutage && this.#update(), { signal });
     }
+    page.cluster.addEventListener("change", () => Boolean(activeNet(page.cluster)) !== this.#hasNet && this.#update(), { signal });
     const timer = setInterval(() => this.list.refresh(), 1000);
     signal.addEventListener("abort", () => clearInterval(timer));
     this.#showOrder();
@@ -316,6 +319,7 @@ export class FilesView {
     const listing = this.#everything ?? this.#listing;
     const entries = this.#sorted(isSearching ? listing.search(this.#search.value) : this.#entries());
     this.#isOutage = isOutage(this.#page);
+    this.#hasNet = Boolean(activeNet(this.#page.cluster));
     const problem = this.#isOutage ? "The cluster is unavailable." : (listing.problem ?? history.problem);
     const mayBeMissing = entries.length === 0 && listing.isComplete && !isSearching && problem === null;
     const isMissing = mayBeMissing ? this.#isMissing() : false;

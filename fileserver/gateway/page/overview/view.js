@@ -4,6 +4,7 @@ import { emblem } from "../emblem.js";
 import { currentHealth } from "../health.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { milliseconds, rate } from "../parts/format.js";
+import { activeNet, describeNet } from "../past/safety.js";
 import { Chart } from "./chart.js";
 import { ProblemList } from "./problems.js";
 import { ServerTable, contents, lastBackup, overhead, standbyLags } from "./servers.js";
@@ -16,6 +17,7 @@ export class OverviewView {
   #detail = element("p", {});
   #contents = element("p", { class: "hint" });
   #overhead = element("p", { class: "hint" });
+  #net = element("p", { class: "hint" });
   #backup = element("p", { class: "hint" });
   #missingBackup = element(
     "p",
@@ -70,6 +72,7 @@ export class OverviewView {
         element("div", { class: "charts" }, this.#requests.element, this.#times.element),
         this.#servers.element,
         this.#overhead,
+        this.#net,
         this.#backup,
         this.#standbys,
       ),
@@ -97,6 +100,8 @@ export class OverviewView {
       .reduce((one, other) => ((other?.version ?? -1) > (one?.version ?? -1) ? other : one));
     setText(this.#contents, newest ? contents(newest) : "");
     setText(this.#overhead, newest ? overhead(newest) : "");
+    const net = activeNet(this.#page.cluster);
+    setText(this.#net, net ? describeNet(net) : "");
     setText(this.#backup, newest ? lastBackup(newest) : "");
     this.#missingBackup.hidden = newest?.last_backup !== null;
     setText(this.#standbys, newest ? standbyLags(newest) : "");

@@ -2,12 +2,12 @@
 
 import { pastAddress } from "../addresses.js";
 import { isDeletion, listChanges } from "../changes/requests.js";
-import { shownPath } from "../files/paths.js";
+import { commonPrefix, shownPath } from "../files/paths.js";
 import { someOf } from "../files/questions.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, plural } from "../parts/format.js";
-import { commonPrefix, notifyUndone, totalOf, undoAll } from "./undo.js";
+import { notifyUndone, totalOf, undoAll } from "./undo.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
 const TOGETHER_MS = 60_000;

@@ -40,8 +40,8 @@ function join(values) {
 }
 
 /** Return the paths that a plan changes. */
-export function changedBy({ broughtBack, replaced, deleted }) {
-  return [...broughtBack, ...replaced, ...deleted];
+export function changedBy({ broughtBack, replaced, deleted, postponed }) {
+  return [...broughtBack, ...replaced, ...deleted, ...postponed];
 }
 
 /** Return whether a plan leaves out files whose earlier state isn't known. */
@@ -71,7 +71,7 @@ export async function confirmPlan({ rights }, plan, title, introduction) {
   return pressed === "undo";
 }
 
-function effectsOf({ broughtBack, replaced, deleted, skipped, unknown, unknownFolders }) {
+function effectsOf({ broughtBack, replaced, deleted, postponed, skipped, unknown, unknownFolders }) {
   const item = (summary, detail) => element("li", {}, element("strong", {}, summary), element("p", { class: "hint" }, detail));
   const effect = (verb, paths, rest = "") => paths.length > 0 && item(`${verb} ${plural(paths.length, "file")}${rest}`, someOf(paths));
   const folders = unknownFolders.map((prefix) => shownPath(prefix) || "any folder").join(", ");
@@ -79,16 +79,18 @@ function effectsOf({ broughtBack, replaced, deleted, skipped, unknown, unknownFo
     effect("Brings back", broughtBack),
     effect("Returns", replaced, " to an earlier version"),
     effect("Deletes", deleted, " that these changes created"),
+    effect("Continues with", postponed, " in further steps"),
     effect("Skips", skipped, ", to preserve a later change or an only copy"),
     effect("Skips", unknown, " whose earlier state is no longer kept"),
     folders !== "" && item("May miss older changes", `They are no longer known in ${folders}.`),
   ];
 }
 
-function describeRisks({ notKept, expiring, withoutExpiry }) {
+function describeRisks({ final, postponed, expiring, withoutExpiry }) {
   const risks = [
-    notKept.length > 0 &&
-      `Versioning is off for ${plural(notKept.length, "file")} that this replaces or deletes, so that may be final.`,
+    final.length > 0 &&
+      `Versioning is off for ${plural(final.length, "file")} that this replaces or deletes, so that may be final.`,
+    postponed.length > 0 && "Each step can push files out of the history before a later one has brought them back.",
     expiring > 0 && `${plural(expiring, "file")} will expire, but may have been permanent before.`,
     withoutExpiry > 0 && `${plural(withoutExpiry, "file")} will have no expiry, but may have had one.`,
   ];

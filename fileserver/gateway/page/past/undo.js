@@ -1,6 +1,6 @@
 /** Every Undo button ends here, in `POST /undo`. That never overwrites a later change. */
 
-import { folderOf, parentOf, shownPath } from "../files/paths.js";
+import { commonPrefix, parentOf, shownPath } from "../files/paths.js";
 import { finalityWarning, someOf } from "../files/questions.js";
 import { ask, attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
@@ -8,33 +8,16 @@ import { plural } from "../parts/format.js";
 import { withExpiryNotes } from "./expiry_notes.js";
 import { confirmLoss } from "./losses.js";
 import { changedBy, confirmPlan, isIncomplete, planAll } from "./preview.js";
-import { Forgotten, InTheWay, WouldLose, ruleFor } from "./requests.js";
+import { Forgotten, InTheWay, WouldLose } from "./requests.js";
+import { safetyOfRemoving } from "./safety.js";
 
 const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring"];
 const PARTLY_KEPT = "Neither versioning nor the history has kept all of the earlier files. The rest can be undone:";
+const IN_STEPS = "Only the history has the earlier files, and they are too much for one step:";
 
 /** Return the period of one transaction, limited to the smallest folder that has all of these paths. */
 export function periodOf(version, paths) {
   return { prefix: commonPrefix(paths), since: version, until: version };
-}
-
-/** Return the smallest folder that has all of these paths, or the path itself if it is the only one. */
-export function commonPrefix(paths) {
-  let prefix = folderOf(paths[0]);
-  while (!paths.every((path) => path.startsWith(prefix))) prefix = parentOf(prefix);
-  return paths.length === 1 ? paths[0] : prefix;
-}
-
-/** Return whether the cluster records the changes of a file or folder. */
-export async function isRecorded({ history, kept }, path) {
-  return history.keepsHistory || ruleFor(path, (await kept.rules(path)).rules)?.state === "keeping";
-}
-
-/** Return those of some files that no rule would keep if they were deleted. */
-export async function withoutVersioning({ kept }, files) {
-  if (files.length === 0) return [];
-  const { rules } = await kept.rules(commonPrefix(files.map(({ path }) => path)));
-  return files.filter(({ path }) => ruleFor(path, rules)?.state !== "keeping");
 }
 
 /** Return a notice's button that undoes some periods in turn, and passes the total to `report`; null for none. */
@@ -73,6 +56,11 @@ export async function undoAll(page, periods, { needsKnownFolders = false, areInd
     if (undone() > 0) notify(`Undid the changes to ${plural(undone(), "file")} so far…`);
     try {
       const result = await page.kept.undo(remaining[0], skips);
+      if (result.postponed > 0 && result.undone > 0) {
+        // The last step names the files that are left alone.
+        results.push({ ...result, skipped: [], unknown: [], expired: 0, blocked: 0 });
+        continue;
+      }
       const isConcerned = (path) => concerns(remaining[0], path);
       results.push({ ...result, skipped: result.skipped.filter(isConcerned), unknown: result.unknown.filter(isConcerned) });
       remaining.shift();
@@ -92,7 +80,8 @@ export async function undoAll(page, periods, { needsKnownFolders = false, areInd
       } else if (error instanceof Forgotten && !skips.skipsUnknown && !(needsKnownFolders && error.isAboutFolders)) {
         const rest = await planAll(page, remaining, areIndependent);
         if (changedBy(rest.plan).length + undone() === 0) throw error;
-        isWanted = await confirmPlan(page, rest.plan, "Only a part can be undone", PARTLY_KEPT);
+        const question = error.needsSteps ? ["Undo in several steps?", IN_STEPS] : ["Only a part can be undone", PARTLY_KEPT];
+        isWanted = await confirmPlan(page, rest.plan, ...question);
         remaining = rest.periods;
         spared.push(...rest.spared);
         skips = { ...skipsOf(rest.plan), skipsUnknown: true };
@@ -111,7 +100,7 @@ export async function undoAll(page, periods, { needsKnownFolders = false, areInd
 
 /** Return what the user has agreed to skip by confirming a plan. */
 function skipsOf(plan) {
-  return { skipsChanged: plan.skipped.length > 0, skipsUnknown: isIncomplete(plan) };
+  return { skipsChanged: plan.skipped.length > 0, skipsUnknown: isIncomplete(plan) || plan.postponed.length > 0 };
 }
 
 /** Add up the results of undos. */
@@ -188,7 +177,8 @@ async function confirmUndo(page, { path, version, what, rename }) {
   const others =
     "Files that were changed in the same step, as in a rename, return to their earlier state too. " +
     "Any that this step created are deleted. Later changes are never overwritten.";
-  const mayBeFinal = what !== "delete" && (await withoutVersioning(page, [{ path }])).length > 0;
+  const current = what === "delete" ? null : await page.files.info(path);
+  const mayBeFinal = current !== null && (await safetyOfRemoving(page, [current])).final.length > 0;
   const pressed = await ask({
     title: `Undo version ${version}?`,
     content: [element("p", {}, effect), element("p", { class: "hint" }, others), mayBeFinal ? finalityWarning("this file") : ""],

@@ -6,7 +6,7 @@ import { protectionBadges } from "../file/fate.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
 import { naturalOrder, parentOf, shownPath } from "../files/paths.js";
-import { finalityWarning } from "../files/questions.js";
+import { finalityWarning, netHint } from "../files/questions.js";
 import { badgeList, showBadges } from "../parts/badges.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
@@ -16,6 +16,7 @@ import { LongList } from "../parts/long_list.js";
 import { undoDeletionsOf } from "./deletions.js";
 import { Unknown } from "./requests.js";
 import { changeRule, describeRules, loadRules } from "./rule.js";
+import { activeNet, describeNet, safetyOfRemoving } from "./safety.js";
 import { withExpiryNotes } from "./expiry_notes.js";
 import { askingBeforeLoss } from "./losses.js";
 import { notifyUndone, undoAction } from "./undo.js";
@@ -25,6 +26,9 @@ const NAMED_MAX = 5;
 const DISCARDS =
   "This discards everybody's later changes, and deletes newer files. " +
   "To take back only one mistake, use Undo under Changes, or in the file's history.";
+
+const ONLY_VERSIONED = "Files that are deleted while versioning is on appear here.";
+const ALSO_IN_NET = "Deleted files appear here for as long as versioning or the safety net keeps them.";
 
 /** Name the files whose state isn't known. */
 function describeUnknown({ files, prefixes }) {
@@ -43,6 +47,10 @@ export class PastView {
   #title = element("h1", {});
   #back = element("a", { class: "button", "aria-label": "Back to the present" }, icon("back"));
   #rule = element("p", { class: "note" });
+  /** The folder's rules, once they are loaded. */
+  #rules = null;
+  #net = element("p", { class: "hint net" });
+  #closed = new AbortController();
   #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the history" });
   #time = element("input", { id: "time", type: "datetime-local", step: "1", required: true });
   #timeForm = element(
@@ -70,6 +78,7 @@ export class PastView {
       { class: "browser past", "aria-label": "The history of a folder" },
       element("header", {}, this.#back, this.#title),
       this.#rule,
+      this.#net,
       this.#tabs,
       element("div", { class: "tools" }, this.#timeForm, this.#action),
       this.#head,
@@ -77,9 +86,11 @@ export class PastView {
       this.#empty,
       this.#summary,
     );
+    page.cluster.addEventListener("change", () => this.#showNet(), { signal: this.#closed.signal });
   }
 
   close() {
+    this.#closed.abort();
     this.#loading.abort();
   }
 
@@ -97,6 +108,8 @@ export class PastView {
     );
     this.#timeForm.hidden = !tab;
     this.#rule.hidden = true; // It may be that of another folder.
+    this.#rules = null;
+    this.#showNet();
     this.#list.reset();
     this.#load();
   }
@@ -134,6 +147,16 @@ export class PastView {
     const text = rules.rule?.prefix === this.#folder ? "Change versioning" : "Set versioning";
     this.#rule.hidden = !this.#page.rights.mayReadIn(this.#folder); // The server omits the rules of forbidden folders.
     fill(this.#rule, element("span", {}, describeRules(rules, this.#folder)), rules.isAdmin && element("button", { onclick }, text));
+    this.#rules = rules;
+    this.#showNet();
+  }
+
+  /** Describe the safety net, if the user can get files back from it that versioning doesn't keep. */
+  #showNet() {
+    const [net, rules] = [activeNet(this.#page.cluster), this.#rules];
+    this.#net.hidden = net === null || rules === null || rules.keepAll || !this.#page.rights.mayChangeIn(this.#folder);
+    if (this.#net.hidden) return;
+    setText(this.#net, rules.rule?.left_out ? "This folder is left out of the safety net." : describeNet(net));
   }
 
   async #showDeleted(signal) {
@@ -143,7 +166,7 @@ export class PastView {
       setText(this.#summary, `Loading: ${count(entries.length)} so far…`);
     }
     entries.sort((one, other) => other.atMs - one.atMs || naturalOrder(one, other));
-    this.#showEntries(entries, "No deleted files", "Files that are deleted while versioning is on appear here.");
+    this.#showEntries(entries, "No deleted files", this.#net.hidden ? ONLY_VERSIONED : ALSO_IN_NET);
     setText(this.#summary, plural(entries.length, "deleted file"));
     const own = entries.filter(({ path }) => this.#page.rights.mayChange(path));
     if (own.length > 0) this.#offer("Undo all deletions", () => this.#undoAll(own));
@@ -203,10 +226,7 @@ export class PastView {
 
   async #revert(folder, version, when, unknown) {
     const { kept } = this.#page;
-    const { keepAll, hasInner } = await loadRules(this.#page, folder);
-    const hint = keepAll
-      ? element("p", { class: "hint" }, "Versioning keeps what is replaced, so you can undo this.")
-      : finalityWarning(hasInner ? "parts of this folder" : "this folder");
+    const hint = await this.#describeSafety(folder);
     const pressed = await ask({
       title: `Revert ${shownPath(folder) || "all files"}?`,
       content: [
@@ -226,6 +246,15 @@ export class PastView {
     if (changed === 0) notify(withExpiryNotes(unchanged, result));
     else notify(withExpiryNotes(`Reverted ${plural(changed, "file")}`, result), { action });
     location.hash = folderAddress(folder);
+  }
+
+  /** Say what keeps the files that a revert replaces. Which ones those are isn't known yet, so all count. */
+  async #describeSafety(folder) {
+    const { keepAll, hasInner } = await loadRules(this.#page, folder);
+    if (keepAll) return element("p", { class: "hint" }, "Versioning keeps what is replaced, so you can undo this.");
+    const safety = await safetyOfRemoving(this.#page, await this.#page.files.list(folder, { isRecursive: true }));
+    if (safety.final.length === 0) return netHint("what is replaced", safety);
+    return finalityWarning(hasInner ? "parts of this folder" : "this folder");
   }
 
   #offer(text, run) {

@@ -105,6 +105,7 @@ _RULE: Final = _object(
             "enum": ["keeping", "suspended", "ended"],
             "description": "an ended rule lasts as its versions do",
         },
+        "left_out": {**_BOOLEAN, "description": "whether `keep --leave-out` has suspended it, and the safety net too"},
         "days": {"type": ["number", "null"], "format": "double", "description": "null: for ever"},
         "versions": {**_NULLABLE_WHOLE, "description": "for each file; null: any number"},
         "known_since": {**_INSTANT, "type": ["object", "null"], "description": "no earlier state is known"},
@@ -548,6 +549,8 @@ _UNDONE: Final = _object(
             "replaced": {**_TEXTS, "description": "the files that would return to an earlier version"},
             "deleted": {**_TEXTS, "description": "the created files that would be deleted"},
             "not_kept": {**_TEXTS, "description": "the replaced and deleted files that no retention rule keeps"},
+            "beyond_net": {**_TEXTS, "description": "those of `not_kept` whose content the safety net won't keep"},
+            "postponed": {**_TEXTS, "description": "the `skipped` files that would need a further request"},
             "would_lose": {**_TEXTS, "description": "the files whose content the history may lose; see `allow_loss`"},
         }
     ),

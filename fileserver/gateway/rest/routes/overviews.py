@@ -1,8 +1,9 @@
-"""What only the web page asks: the user's rights, folders' sizes, what a move leaves behind, and an admin's view."""
+"""What only the web page asks: the user's rights, folders' sizes, what an action would lose, and an admin's view."""
 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
 from collections.abc import Mapping
 from functools import partial
@@ -12,6 +13,7 @@ from typing import Any, Final
 
 from fileserver.client.access.left_behind import Move, Setting, find_left_behind
 from fileserver.client.errors import ClientError
+from fileserver.client.history.losses import active_net, sizes_with_room
 from fileserver.client.session import KnownServers, Session, expect, rule_set_in, status_in
 from fileserver.gateway.asyncio_channel import open_channel
 from fileserver.gateway.asyncio_driver import AsyncioDriver
@@ -33,6 +35,7 @@ from fileserver.model.quotas import Quota
 
 SIZED_FILES_MAX: Final = 100_000
 """The store has no folders, so their sizes take a listing. An open page mustn't keep a server busy with that."""
+_match_size_and_count: Final = re.compile(rb"(\d{1,19})x(\d{1,19})").fullmatch
 
 
 async def rights(_request: Request, upstream: Upstream) -> Response:
@@ -65,6 +68,23 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
                 counts[folder] += not is_marker
     unfinished = folder if files == SIZED_FILES_MAX else None
     return json_response({"sizes": sizes, "files": counts, "unfinished": unfinished}, "no-store")
+
+
+async def room_in_net(request: Request, upstream: Upstream) -> Response:
+    """Answer ``GET /room`` with the safety net's days, and those of some sizes for which it has room."""
+    counts: Counter[int] = Counter()
+    for item in parameters(request, "sizes").get("sizes", b"").split(b","):
+        match = _match_size_and_count(item)
+        if match is None:
+            raise Problem(
+                HTTPStatus.BAD_REQUEST, "sizes must list sizes with their numbers of files, as in 100x3,900x1"
+            )
+        counts[int(match[1])] += int(match[2])
+    net = await active_net(upstream)
+    room = (
+        {"days": 0, "sizes": []} if net is None else {"days": net.days, "sizes": sorted(sizes_with_room(net, counts))}
+    )
+    return json_response(room, "no-store")
 
 
 async def left_behind(request: Request, upstream: Upstream) -> Response:

@@ -23,6 +23,7 @@ from fileserver.model.answers import Users
 from fileserver.model.commands import LockRule, SetRule
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState
+from fileserver.model.keeping.safety_net import leaves_out
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import ListUsers
 
@@ -46,6 +47,7 @@ def _item(rule: KeepRule, prefix: Prefix) -> dict[str, Any]:
     return {
         "prefix": path_of(rule.prefix).decode(),
         "state": rule.state.name.lower(),
+        "left_out": leaves_out(rule),
         "days": rule.days,
         "versions": rule.versions or None,
         "known_since": None if rule.state is RuleState.ENDED else describe(rule.known_since),

@@ -134,7 +134,7 @@ def test_rules_and_purging(web: Web, folder: str) -> None:
     (rule,) = web("GET", url).json["rules"]
     del rule["known_since"]
     costs = {"kept_versions": 1, "kept_bytes": 5}
-    locks = {"locked": False, "object_lock": False, "unlocked": []}
+    locks = {"left_out": False, "locked": False, "object_lock": False, "unlocked": []}
     assert rule == {"prefix": folder, "state": "keeping", "days": 0.5, "versions": 900, **costs, **locks}
     web.write(*[f"{folder}b"] * 3, *[f"{folder}c"] * (PURGED_AT_ONCE + 2))
     assert (web("DELETE", url).status, web("DELETE", url).status) == (204, 404)

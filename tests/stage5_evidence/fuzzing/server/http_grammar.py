@@ -205,6 +205,7 @@ _REQUESTS: Final = (
     _request("{method} /s3-settings"),
     _request("POST /s3-key?user={name}&keep_old_seconds={number}"),
     _request("GET /left-behind?from={prefix}/&to={prefix}/"),
+    _request("GET /room?sizes={number}x{number},1x1"),
     _request("POST /session", body="{session_content}"),
     _request("DELETE /session"),
     _request("GET /files/a/1", "Authorization: {authorization}"),
