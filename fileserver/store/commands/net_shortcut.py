@@ -6,7 +6,7 @@ files would be slow. Runs of new files and runs of busy files take no line of Py
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 import attrs
 
@@ -46,7 +46,7 @@ def record_in_net(state: State, run: AppliedWrites) -> Work[None]:
             return
     elif _are_all_busy(state, run):
         return
-    yield from state.meter.for_each(_changes(state, run), net.record)
+    yield from _record_each(state, run)
 
 
 def _are_all_busy(state: State, run: AppliedWrites) -> bool:
@@ -54,14 +54,17 @@ def _are_all_busy(state: State, run: AppliedWrites) -> bool:
     return are_recent and state.net.skipped_names.issuperset(run.writes.names)
 
 
-def _changes(state: State, run: AppliedWrites) -> Iterator[FileChange]:
-    """Yield the writes that need a closer look. Each must be recorded before the next is judged."""
+def _record_each(state: State, run: AppliedWrites) -> Work[None]:
+    """Record the writes one by one, and describe only those as a `FileChange` that need a closer look."""
     net = state.net
     writes = run.writes
     ruled = {*run.ruled}
     date_us = state.date_us
+    now = date_us, state.clock_us
     rested_us = date_us - BUSY_US
     for at, old_version in enumerate(run.old_versions):
+        if at and not at % state.meter.slice_files:
+            yield
         name = writes.names[at]
         version = run.versions[at]
         author = run.authors[at] if run.authors else b""
@@ -74,9 +77,13 @@ def _changes(state: State, run: AppliedWrites) -> Iterator[FileChange]:
             continue
         elif name in net.skipped_names and run.old_dates[at] > rested_us and not (deadline_us or at in run.detailed):
             continue
+        elif not (deadline_us or at in run.detailed):
+            replaced = old_version, run.old_sizes[at], run.old_contents[at], run.old_dates[at]
+            if net.rows.add_first_overwrite(name, replaced, version, author, now):
+                continue
         old = None
         if old_version:
             plain = old_version, 0, run.old_sizes[at], run.old_contents[at], (), run.old_dates[at], ()
             old = as_file(run.detailed.get(at, plain))
         new = as_file((version, deadline_us, writes.sizes[at], writes.contents[at], (), date_us, ()))
-        yield FileChange(name, old, new, version, version, date_us, state.clock_us, author)
+        net.record(FileChange(name, old, new, version, version, date_us, state.clock_us, author))

@@ -397,3 +397,14 @@ def test_shared_content_is_charged_again_when_s3_deletes_its_file_by_id(store, s
     assert at(store, 0, c.propose(DeleteVersion(name, store.lookup(name).version))) == [0]
     assert store.net.rows.charged_bytes == 1000
     check_invariants(store)
+
+
+def test_the_shortcut_gives_a_first_overwrite_the_rows_of_the_general_path(store):
+    general = c.new_store(History(limit_bytes=0), has_net=True)
+    names = [b"%02d" % number for number in range(70)]
+    anna, ben = Author(b"anna"), Author(b"ben")
+    for each, wrap in (store, lambda proposal: proposal), (general, c.together):
+        at(each, 1, c.write(names[0]), c.delete(names[0]))
+        at(each, 2, c.by(anna, c.together(*(c.write(name, b"old") for name in names))))
+        at(each, 3, *(c.by(ben, wrap(c.write(name, b"newer"))) for name in names))
+    assert [*store.net.rows.index.all_rows()] == [*general.net.rows.index.all_rows()]

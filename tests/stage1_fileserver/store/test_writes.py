@@ -82,8 +82,9 @@ STEPS = st.tuples(
 
 def everything_in(store: Store) -> object:
     history = [*store.history.changes(1, store.version + 1)], store.history.small_bytes
+    in_net = [*store.net.rows.index.all_rows()], store.net.rows.size
     with closing(store.clients.view()) as clients:
-        return store.state_hash(), store.view().next_slice(9), [*store.quotas], [*clients], history
+        return store.state_hash(), store.view().next_slice(9), [*store.quotas], [*clients], history, in_net
 
 
 @settings(max_examples=examples(400), deadline=None)
