@@ -149,6 +149,7 @@ def test_new_connections_and_names_leave_nothing_behind(tmp_path: Path, monkeypa
         follower.configure(**SETTINGS)
         follower.start(with_probe)
         leader.wait_for_voters(1, 2)
+        assert site.fs(leader, "keep", "--net-days", "0", "--yes").returncode == 0  # The net grows on purpose.
         with site.admin(leader) as admin:
             admin.write("b/constant", bytes(BLOB_BYTES))
             token, key = admin.users.add("app", write=["b/"]), admin.users.new_key("app")

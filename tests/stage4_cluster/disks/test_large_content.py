@@ -335,6 +335,7 @@ async def test_the_status_says_what_takes_the_space(make_cluster: MakeCluster) -
 async def test_content_that_no_server_has_is_named_and_never_served(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1, **ON_DISK)
     await cluster.start()
+    turn_off_net(f"127.0.0.1:{cluster.port(1)}")
     await write_out_of_the_log(cluster, FILES)
     blob = blobs_of(cluster, 1)[0]
     damage(blob)

@@ -57,6 +57,8 @@ async def test_cold_files_and_versions_are_sealed_and_still_work(make_cluster: M
 
         client.delete_all("docs/")
         client.purge_all("docs/")
+        for name in "counter", "note":  # The safety net has their sealed versions.
+            client.purge(name)
         await until_blobs(cluster, client, 0)
 
 
