@@ -15,7 +15,7 @@ def net_status(store: Store, limits: Limits, date_us: int) -> NetStatus | None:
     if not net.has_begun:
         return None
     if not net.age_us:
-        return NetStatus(days=0, bytes=0, versions=0)
+        return NetStatus(days=net.setting_us / DAY_US, bytes=0, versions=0)
     since_us = max(net.horizons.of_all.date_us or store.first_date_us or date_us, date_us - net.age_us)
     trimmed_us = max((instant.date_us for instant in net.horizons.by_folder.values()), default=0)
     return NetStatus(

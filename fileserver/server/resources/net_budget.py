@@ -2,7 +2,7 @@
 
 *Spare* is what would be free without the net, above the levels at which ``health`` warns or small files can't move to
 disk. Each server measures its own, and the tightest one that is running decides. A server reports to the others only
-while the net exceeds its limits or an undo is in progress, so most clusters send nothing.
+while the net exceeds its limits, it has no room for any net, or an undo is in progress. So most clusters send nothing.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ from raftnode.runtime import Runtime
 NET_BUDGET_KIND: Final = 58
 MEMORY_BYTES_MAX: Final = 256 << 20
 """A queue fills whatever the net may take, and every snapshot and every start pays for that."""
+RESUME_BYTES_MIN: Final = 1 << 20
+"""A net that was paused for lack of room resumes only if it may take this much memory."""
 UNDO_GRACE_US: Final = 600_000_000
 """For this long after an undo is planned or makes progress, the net may take all that is spare."""
 _MEMORY_SHARE: Final = 1 / 2
@@ -127,13 +129,15 @@ class NetBudget:
             is_busy = self._store.version != seen_version
             seen_version = self._store.version
             await self._runtime.sleep(POLL_US if is_busy else IDLE_POLL_US)
-            if self._store.net.rows.rows:
+            # A full server may have fallen behind, so the others' net can have rows although its own has none.
+            net = self._store.net
+            if net.rows.rows or net.is_paused or (net.age_us and self._node.disk_space.is_full):
                 self._report()
 
     def _report(self) -> None:
         own = self._own_limits()
         has_undo = self._grace.applies()
-        if has_undo or any(map(gt, self._store.net.rows.size, own.usual)):
+        if has_undo or own.usual.memory_bytes < RESUME_BYTES_MIN or any(map(gt, self._store.net.rows.size, own.usual)):
             message = ApplicationMessage(NET_BUDGET_KIND, (_REPORT.pack(has_undo, *own.usual, *own.during_undo),))
             raft = self._node.raft
             for server_id in sorted(raft.configuration.members - {raft.server_id}):

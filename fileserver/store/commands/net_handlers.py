@@ -19,6 +19,12 @@ def set_net(command: commands.SetNet, changes: Changes) -> None:
     state.net.set_age(command.age_us, state.now)
 
 
+def pause_net(command: commands.PauseNet, changes: Changes) -> None:
+    """Pause or resume the net."""
+    state = changes.state_as(Role.ADMIN)
+    state.net.set_paused(state.now, is_paused=bool(command.is_paused))
+
+
 def trim_net(command: commands.TrimNet, changes: Changes) -> Work[int]:
     """Remove the rows that the leader has chosen."""
     net = changes.state_as(Role.ADMIN).net

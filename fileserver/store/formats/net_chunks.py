@@ -1,8 +1,9 @@
 """The safety net in a snapshot, since cluster version 12. It comes after the rows of the retention rules.
 
 =================  ===================================================================================================
-``NET``            the age, the version and date at which the net has settled, the horizon of all files (likewise),
-                   the number of rows, and their digest (hexadecimal). All further ``ROW_COLUMNS`` belong to the net
+``NET``            the age, whether the net is paused (0 or 1), the version and date at which it has settled, the
+                   horizon of all files (likewise), the number of rows, and their digest (hexadecimal). All further
+                   ``ROW_COLUMNS`` belong to the net
 ``NET_HORIZON``    whether it is a folder's, the name of the folder or file, a version and a date
 ``NET_CREATIONS``  the authors of some runs (array), and their starts, ends and transactions (columns)
 =================  ===================================================================================================
@@ -33,7 +34,8 @@ class NetSnapshot:
 
     def __init__(self, net: SafetyNet, encoding: RecordEncoding) -> None:
         self._encoding: Final = encoding
-        self._head: Final = net.age_us, *net.settled, *net.horizons.of_all, net.rows.rows, b"%x" % net.rows.digest
+        setting = net.setting_us, int(net.is_paused)
+        self._head: Final = *setting, *net.settled, *net.horizons.of_all, net.rows.rows, b"%x" % net.rows.digest
         self._horizons: Final = net.horizons.copy()
         self._creations: Final = net.rows.creations.copy()
         self._index = net.rows.index.copy()
@@ -68,12 +70,14 @@ class NetReader:
         """Read ``NET``."""
         *numbers, digest = fields
         require_numbers(*numbers)
-        age_us, settled_version, settled_us, horizon_version, horizon_us, rows = numbers
+        age_us, is_paused, settled_version, settled_us, horizon_version, horizon_us, rows = numbers
         net = self._net
         if net.has_begun:
             raise BadSnapshot("the safety net begins twice")
         net.has_begun = True
-        net.age_us = age_us
+        net.setting_us = age_us
+        net.is_paused = bool(is_paused)
+        net.age_us = 0 if is_paused else age_us
         net.settled = Instant(settled_version, settled_us)
         net.horizons.of_all = Instant(horizon_version, horizon_us)
         self.rows.expect(rows, digest)

@@ -58,6 +58,7 @@ _Housekeeping: TypeAlias = (
     | c.ConfirmMemory
     | c.KeepReceipt
     | c.TrimNet
+    | c.PauseNet
 )
 IDLE_SECONDS = 20
 """When simulated servers drop a staging that gets no further piece."""

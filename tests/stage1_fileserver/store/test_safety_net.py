@@ -9,6 +9,7 @@ from fileserver.model.commands import (
     DeleteVersion,
     MarkDeleted,
     Patch,
+    PauseNet,
     Purge,
     Revert,
     SetAttributes,
@@ -252,6 +253,16 @@ def test_turning_the_net_off_drops_it_and_it_returns_without_a_past(store):
     assert at(store, 0, c.propose(SetNet(VERSION_MAX))) == [Invalid(Reason.BAD_RULE)]
 
 
+def test_a_paused_net_keeps_its_setting_but_no_version(store):
+    pause, resume = (c.propose(PauseNet(is_paused=each)) for each in (True, False))
+    at(store, 0, c.write(b"a", b"before"), c.delete(b"a"), pause, pause, net_days(3), c.write(b"b"), c.delete(b"b"))
+    assert store.net.rows.rows == 0
+    restored = c.restored(store.snapshot())
+    assert restored.state_hash() == store.state_hash()
+    at(restored, 1, resume, c.write(b"a", b"after"), c.delete(b"a"), resume)
+    assert (held(restored, b"a"), restored.net.age_us) == ([b"after"], 3 * DAY_US)
+
+
 def test_the_net_begins_with_the_upgrade_and_takes_no_earlier_file_for_a_busy_one():
     store = c.new_store(History(limit_bytes=0), SAFETY_NET_SINCE - 1, has_net=True)
     at(store, 0, *writes(b"a", 20))
@@ -317,7 +328,7 @@ def test_trimming_a_row_twice_is_harmless_and_many_folders_share_one_horizon(sto
 @pytest.mark.parametrize(
     ("chunk", "complaint"),
     [
-        ((NET, 1, 0, 0, 0, 0, 0, b"0"), "begins twice"),
+        ((NET, 1, 0, 0, 0, 0, 0, 0, b"0"), "begins twice"),
         ((NET_HORIZON, True, "text", 0, 0), "isn't a byte string"),
         ((NET_CREATIONS, ["text"], 1, 2, 0), "isn't a byte string"),
         ((NET_CREATIONS, [b""], 0, 0, 0), "out of order"),

@@ -50,6 +50,7 @@ from fileserver.model.commands import (
     NoteStandby,
     NoteWebhook,
     Patch,
+    PauseNet,
     Prepend,
     Proposal,
     ProtectNew,
@@ -248,7 +249,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     ),
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (_KEEP, *[write(b"a")] * 2, *map(propose, (SetRule(b"", 1, 0, 1), RemoveDueVersions(b"a 1\na 5\n")))),
-    (write(b"a"), *map(propose, (TrimNet(9, b"a 1\na 5\n"), SetNet(5), SetNet(0)))),
+    (write(b"a"), *map(propose, (TrimNet(9, b"a 1\na 5\n"), PauseNet(True), SetNet(5), SetNet(0)))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
     (*[propose(ReplaceLifecycle(b"d/", b'{"id":"x","days":1}', 0))] * 2,),
     (

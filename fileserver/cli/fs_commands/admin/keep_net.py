@@ -24,6 +24,11 @@ def show_net(client: Client) -> None:
 
 
 def _describe(net: NetStatus) -> str:
+    if not net.since:
+        return (
+            f"the safety net would keep other versions for {net.days:g} days, but holds nothing, because a server has "
+            "no memory or disk space to spare; see quintet-fs status"
+        )
     held = f"holds {counted(net.versions, 'version')}, {net.bytes} bytes"
     reach = f"back to {net.since}"
     if net.complete_since != net.since:

@@ -62,8 +62,12 @@ class SafetyNet:
     _meter: Meter
     has_begun: bool = attrs.field(default=False, init=False)
     """Whether the cluster version has a net."""
+    setting_us: int = attrs.field(default=0, init=False)
+    """How long an admin wants a version to stay."""
+    is_paused: bool = attrs.field(default=False, init=False)
+    """Whether a member has no room for the net. Rows would then only be added to be removed, on a disk that is full."""
     age_us: int = attrs.field(default=0, init=False)
-    """How long a version stays; 0 while there is no net."""
+    """How long a version stays; 0 while the net is off or paused."""
     rows: NetRows = attrs.field(init=False)
     horizons: Horizons = attrs.field(factory=Horizons, init=False)
     settled: Instant = attrs.field(default=BEGINNING, init=False)
@@ -79,7 +83,7 @@ class SafetyNet:
     def summary(self) -> str:
         """Return what the net adds to the digests of the state; nothing while it is off."""
         if not self.age_us:
-            return ""
+            return f" net paused {self.setting_us}" if self.is_paused else ""
         rows = self.rows
         horizons = self.horizons
         creations = len(rows.creations.ends), *rows.creations.ends[-1:]
@@ -96,15 +100,25 @@ class SafetyNet:
 
     def set_age(self, age_us: int, now: Instant) -> None:
         """Change how long versions stay. 0 drops them all at once."""
+        self.setting_us = age_us
+        if self.is_paused:
+            return
         if not (age_us and self.age_us):
             self._clear(now)
         self.age_us = age_us
+
+    def set_paused(self, now: Instant, *, is_paused: bool) -> None:
+        """Drop all rows and keep no more, or begin again without a past."""
+        if is_paused != self.is_paused:
+            self.is_paused = is_paused
+            self._clear(now)
+            self.age_us = 0 if is_paused else self.setting_us
 
     def restart(self, age_us: int, now: Instant) -> None:
         """Forget everything, because a restore has brought files whose past the net hasn't seen."""
         if self.has_begun:
             self._clear(now)
-            self.age_us = age_us
+            self.set_age(age_us, now)
 
     def _clear(self, now: Instant) -> None:
         self.rows = NetRows(QuotaTable(), self._meter)

@@ -82,3 +82,17 @@ async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_un
     server.leave_spare(0)
     await server.wait()
     assert server.memory_bytes == 0
+
+
+async def test_the_net_pauses_while_nothing_is_spare(server):
+    server.leave_spare(0)
+    await server.wait()
+    server.delete_files(600)
+    assert server.store.net.rows.rows == 0
+    assert server.backend.status()["safety_net"]["days"] == 7
+
+    server.leave_spare(10_000_000)
+    for _ in range(2):
+        await server.wait()
+    server.delete_files(600)
+    assert server.store.net.rows.versions == 600
