@@ -158,6 +158,8 @@ class SafetyNet:
         name = change.name
         was_skipped = name in self.skipped_names
         if was_skipped:
+            if _stays_busy(change):
+                return
             self.skipped_names.remove(name)
         change.old_unused_bytes = 0  # The shortcut for plain writes doesn't know them.
         change.is_renamed = change.is_renamed_in_net
@@ -282,6 +284,15 @@ class SafetyNet:
 def _is_original(new: File) -> bool:
     """Return whether a file that has replaced nothing is data, and has no former name."""
     return not new.origin or (new.identity == new.version and not is_lock(new))
+
+
+def _stays_busy(change: FileChange) -> bool:
+    """Return whether a change simply replaces a recent version, as each step of a counter does."""
+    old = change.old
+    new = change.new
+    if old is None or new is None or old.deadline_us or new.deadline_us or change.restores or new.renamed_us:
+        return False
+    return _is_replacement(change) and change.date_us - old.modified_us < BUSY_US
 
 
 def _is_replacement(change: FileChange) -> bool:
