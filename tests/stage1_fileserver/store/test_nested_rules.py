@@ -31,9 +31,9 @@ def is_known(store, at):
     return Past(store).unknown([b"shop/"], at) is None
 
 
-def with_imported_rules(source, *earlier_rules):
+def with_imported_rules(source, *earlier_rules, cluster_version=OWN_GAPS_SINCE):
     text = b"".join(settings_lines(ClusterSettings([], [], source.rule_set()), source.cluster_version))
-    target = c.new_store()
+    target = c.new_store(cluster_version=cluster_version)
     c.run(target, *earlier_rules, c.propose(BeginImport(b"backup", source.version)))
     assert c.run(target, c.end_import(b"backup", text)) == [0]
     return target
@@ -57,7 +57,8 @@ def test_cluster_version_11_inherits_later_gaps_and_its_backups_keep_them():
     c.run(store, keep(b"", versions=1), keep(b"shop/"))
     lost = lose_version(store, b"log")
     assert not is_known(store, lost)
-    assert not is_known(with_imported_rules(store), lost)
+    for version in BEFORE, OWN_GAPS_SINCE:
+        assert not is_known(with_imported_rules(store, cluster_version=version), lost)
 
 
 def test_a_rule_that_awaits_a_restore_gets_the_gaps_of_the_backup():
