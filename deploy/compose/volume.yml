@@ -12,7 +12,7 @@
 #
 # In the service "app", put your own image, user and command, and keep the rest. Give quintet-volume the same user. For a
 # cluster on other machines, name those in QUINTET_SERVERS, and delete "networks". Each further volume needs its own
-# directory in place of /mnt/quintet-shop. See docs/containers.md.
+# directory in place of /mnt/quintet-shop. See docs/volumes.md.
 
 services:
   mount:

@@ -6,7 +6,7 @@
 #   kubectl exec quintet-1 -- cat /var/lib/quintet/ca.pem | kubectl exec -i restore -- tee ca.pem
 #   kubectl exec -it restore -- quintet-fs login quintet-client --user admin --ca ca.pem
 #
-# With quintet.yml, leave out the third line and --ca. Now any `restore` of docs/backups.md works. Afterwards delete the
+# With quintet.yml, leave out the third line and --ca. Now any `restore` of docs/restoring.md works. Afterwards delete the
 # pod, which has the token and may keep the job from its volume:
 #
 #   kubectl exec restore -- quintet-fs restore /backups/quintet/latest --only shop/

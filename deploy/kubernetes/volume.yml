@@ -11,7 +11,7 @@
 #   kubectl rollout status deployment shop
 #
 # In the container "app", put your own image, user and args, and keep the rest. Give quintet-volume the same user.
-# Outside the cluster's namespace, QUINTET_SERVERS is quintet-client.NAMESPACE. See docs/containers.md.
+# Outside the cluster's namespace, QUINTET_SERVERS is quintet-client.NAMESPACE. See docs/volumes.md.
 
 apiVersion: apps/v1
 kind: Deployment

@@ -9,6 +9,7 @@ from fileserver.model.commands import DECLARATIONS
 from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.protocol.grammar import GRAMMAR
 from tests.runner import ROOT
+from tests.support.deployment.manifests import header_lines
 
 DOCS = ROOT / "docs"
 REFERENCE = DOCS / "reference"
@@ -26,6 +27,12 @@ def test_the_readme_has_the_figures_of_the_page_on_performance() -> None:
 def test_the_index_lists_every_page() -> None:
     listed = {DOCS / path for path in re.findall(r"\]\(([^)#]+)", (DOCS / "README.md").read_text())}
     assert {*DOCS.rglob("*.md")} - listed == {DOCS / "README.md"}
+
+
+def test_the_guides_for_compose_show_the_instructions_that_the_tests_follow() -> None:
+    for page, file in (("containers.md", "secure.yml"), ("volumes.md", "volume.yml")):
+        setup = header_lines(ROOT / "deploy/compose" / file)[0]
+        assert f"```sh\n{setup}```" in (DOCS / page).read_text()
 
 
 def request_rows(page: Path) -> list[list[str]]:

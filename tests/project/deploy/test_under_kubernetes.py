@@ -109,7 +109,7 @@ def process_of(pod: str, name: str) -> str:
 def remove_dead_mount_if_killed(machine: ContainerMachine, pod_uid: str, sidecar: str) -> None:
     """Follow the manual if the two seconds of a forced deletion weren't enough, as happens on a busy node."""
     if machine.succeeds(f"journalctl --unit k8s-unshare | grep --count 'Kill container .*{sidecar}'"):
-        unmount = guide("umount --lazy").replace("POD_UID", pod_uid)
+        unmount = guide("umount --lazy", "volumes.md").replace("POD_UID", pod_uid)
         machine.attempt(f"{ON_THE_NODE} {unmount}")  # It fails if the sidecar was killed after it had unmounted.
 
 
@@ -166,7 +166,7 @@ class TestWithUsers:
         machine.run(f"{FS} users token shop")
         until("the pod is unready", lambda: not is_ready())
         last = max(orders(log()), default=last)
-        machine.run(guide("kubectl patch secret"))
+        machine.run(guide("kubectl patch secret", "volumes.md"))
         until("the application goes on", lambda: max(orders(log()), default=0) > last + 1)
         until("the pod is ready", is_ready)
         assert machine.run(container_of(pod(), "mount")) == sidecar

@@ -216,7 +216,7 @@ class TestWithUsers:
         goes_on("shop-app-1", orders(log_of(machine, "shop-app-1"))[-1])
 
         # The token is rotated, and then revoked before its file is replaced by a new one.
-        machine.run(SECURE + guide(">~/shop/token").replace("1h", "5s") + "sleep 6")
+        machine.run(SECURE + guide("--keep-old 1h) && echo", "volumes.md").replace("1h", "5s") + "sleep 6")
         goes_on("shop-app-1", orders(log_of(machine, "shop-app-1"))[-1])
         machine.run("bin/fs users token shop >~/shop/new-token")
         until("the sidecar is unhealthy", lambda: not machine.succeeds("podman healthcheck run shop-mount-1"))

@@ -29,6 +29,7 @@ PAGES = (
     "reference/by-hand.md",
     "security.md",
     "operations.md",
+    "machines.md",
     "sizing.md",
     "reference/recovering.md",
     "backups.md",

@@ -92,7 +92,7 @@ def test_alerts_and_the_manual_know_the_kinds_of_problems() -> None:
     )
     with_own_alert = {"no_leader", *"|".join(own).split("|")}
     assert with_own_alert == {*excluded.split("|")} <= SEVERITIES.keys()
-    manual = (ROOT / "docs/troubleshooting.md").read_text()
+    manual = (ROOT / "docs/reference/monitoring.md").read_text()
     assert [kind for kind in SEVERITIES if f"`{kind}`" not in manual] == []
 
 

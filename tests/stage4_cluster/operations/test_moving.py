@@ -1,4 +1,4 @@
-"""Machines get new addresses, as "Changing addresses" in docs/operations.md describes."""
+"""Machines get new addresses, as "Changing addresses" in docs/machines.md describes."""
 
 import json
 import shlex
@@ -21,7 +21,7 @@ from tests.support.processes import Process
 from tests.support.programs import invoke
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
-PROCEDURE = (ROOT / "docs/operations.md").read_text().partition("## Changing addresses")[2].partition("\n## ")[0]
+PROCEDURE = (ROOT / "docs/machines.md").read_text().partition("## Changing addresses")[2].partition("\n## ")[0]
 EDIT, WAIT = (line.strip() for line in PROCEDURE.splitlines() if line.strip().startswith("sudo "))
 LARGE = noise(0, 300_000)
 

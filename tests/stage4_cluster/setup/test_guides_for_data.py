@@ -91,7 +91,7 @@ def test_the_guide_to_backups_leads_from_one_cluster_to_the_next(reader, tmp_pat
         reader.follow(block)
     reader.log_in("anna")
     reader.run("quintet-fs rm -r shop/")
-    deleted, aside, overwriting = examples("backups.md", "Getting some files back")
+    deleted, aside, overwriting = examples("restoring.md", "Getting some files back")
     reader.follow(deleted)
     reader.run("quintet-fs write shop/prices.json wrong")
     reader.follow(aside + overwriting)
@@ -101,7 +101,7 @@ def test_the_guide_to_backups_leads_from_one_cluster_to_the_next(reader, tmp_pat
     (tmp_path / "new").mkdir()
     with Site(tmp_path / "new") as site:
         successor = Reader(site, tmp_path)
-        successor.follow(examples("backups.md", "Restoring a cluster")[0])
+        successor.follow(examples("restoring.md", "Restoring a cluster")[0])
         successor.tokens = reader.tokens
         successor.log_in("anna")
         assert successor.run("quintet-fs read shop/prices.json --at 1") == '{"tea": 3}'
