@@ -30,8 +30,8 @@ SAMPLES = 16
 """The samples into which the tiers after ``FULL`` are divided."""
 WORKERS = 4
 """More than the two processors of a small machine, because many tests wait for servers."""
-_RARE_MARKERS = frozenset({"computing", "alone"})
-"""Steps select these markers, which few files have. ``covered`` isn't among them, since imports add to the coverage."""
+_RARE_MARKERS = frozenset({"computing", "alone", "evidence"})
+"""Steps select these markers, which most files lack. ``covered`` isn't among them, as imports add to the coverage."""
 _MARKER = r"\bmark\.(\w+)"
 _TESTS = Path(__file__).resolve().parent
 
@@ -141,16 +141,29 @@ def _first_tier_in(config: pytest.Config, file: Path) -> int:
 @cache
 def _markers_in(config: pytest.Config, file: Path) -> set[str]:
     """Return the markers that a file's tests may have, judging by its text."""
-    of_folders = (mark.name for each in file.parents for mark in _marks_of_folder(config, each))
-    return {*re.findall(_MARKER, file.read_text()), *of_folders}
+    return {*re.findall(_MARKER, file.read_text()), *_markers_of_folders(config, file)}
+
+
+def _markers_of_folders(config: pytest.Config, file: Path) -> set[str]:
+    return {mark.name for each in file.parents for mark in _marks_of_folder(config, each)}
+
+
+def _selection(expression: str) -> tuple[str | None, set[str]]:
+    """Return the marker that a step's ``-m`` requires, and those that it excludes. Other expressions yield neither."""
+    match = re.fullmatch(r"(\w+)|(?:(\w+) and )?not \((\w+(?: or \w+)*)\)", expression)
+    if match is None:
+        return None, set()
+    return match[1] or match[2], set(match[3].split(" or ") if match[3] else ())
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Don't import files that have only later tiers or lack the wanted marker. Each worker would spend seconds."""
+    """Don't import files that have only later tiers or the wrong markers. Each worker would spend seconds."""
     if not collection_path.match("test_*.py") or _repeated(config):
         return None
-    wanted = config.option.markexpr
+    wanted, unwanted = _selection(config.option.markexpr)
     if wanted in _RARE_MARKERS and wanted not in _markers_in(config, collection_path):
+        return True
+    if unwanted & _markers_of_folders(config, collection_path):
         return True
     return _first_tier_in(config, collection_path) > limit_of(config) or None
 

@@ -142,6 +142,15 @@ def test_a_run_for_a_rare_marker_imports_only_the_files_that_have_it(run, tmp_pa
     assert chosen(run, "--tier=all", "-m", "alone") == ["marked_folder", "chosen", "alone"]
 
 
+@pytest.mark.parametrize(
+    ("folder", "expression"),
+    [("project", "evidence and not (alone)"), ("stage5_evidence", "not (covered or evidence)")],
+)
+def test_a_step_does_not_import_the_files_of_other_steps(run, tmp_path, folder, expression):
+    (tmp_path / "tests" / folder / "test_broken.py").write_text("raise ImportError")
+    assert chosen(run, "--tier=all", "-m", expression)
+
+
 def test_pytest_in_a_folder_runs_all_of_that_folder(run):
     assert chosen(run, place="tests/stage4_cluster") == ["marked_folder", "chosen", "promise"]
 

@@ -21,7 +21,6 @@ from tests.support.deployment.manifests import DEPLOY, header_lines
 
 DIRECTORY: Final = os.environ.get("QUINTET_MACHINES")
 MARKS: Final = [
-    pytest.mark.evidence,
     pytest.mark.skipif(not DIRECTORY, reason="QUINTET_MACHINES isn't set"),
     pytest.mark.timeout(0),
 ]

@@ -20,7 +20,7 @@ from tests.support.checkouts import ROOT
 from tests.support.container_machines import ContainerMachine, container_machine
 from tests.support.systemd_machines import ENVIRONMENT
 
-pytestmark = KUBERNETES_MARKS
+pytestmark = [pytest.mark.evidence, *KUBERNETES_MARKS]
 
 LIBRARIES: Final = ("boto3", "botocore", "s3transfer", "jmespath", "dateutil", "urllib3")
 APPLICATION: Final = """

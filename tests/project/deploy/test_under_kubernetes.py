@@ -30,7 +30,7 @@ from tests.project.deploy.runtimes import (
 from tests.support.container_machines import ContainerMachine, container_machine
 from tests.support.deployment.manifests import documents
 
-pytestmark = KUBERNETES_MARKS
+pytestmark = [pytest.mark.evidence, *KUBERNETES_MARKS]
 
 ALL_HEALTHY: Final = "the cluster is healthy, with servers 1, 2, 3, 4, 5"
 FS: Final = "kubectl exec quintet-2 -- quintet-fs --user operator"

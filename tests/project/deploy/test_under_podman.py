@@ -29,7 +29,7 @@ from tests.project.deploy.runtimes import (
 )
 from tests.support.container_machines import CLEAR_PODMAN, ContainerMachine, container_machine
 
-pytestmark = MARKS
+pytestmark = [pytest.mark.evidence, *MARKS]
 
 PLAIN: Final = "docker compose -f deploy/compose/compose.yml"
 SECURE: Final = "export COMPOSE_FILE=deploy/compose/secure.yml\n"

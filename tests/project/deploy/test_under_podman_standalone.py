@@ -13,13 +13,14 @@ from pathlib import Path
 from typing import Final
 
 import boto3
+import pytest
 
 from tests.project.deploy.runtimes import DIRECTORY, MARKS, guide, instructions
 from tests.support.checkouts import ROOT
 from tests.support.container_machines import ContainerMachine, container_machine
 from tests.support.systemd_machines import ENVIRONMENT
 
-pytestmark = MARKS
+pytestmark = [pytest.mark.evidence, *MARKS]
 
 LIBRARIES: Final = ("boto3", "botocore", "s3transfer", "jmespath", "dateutil", "urllib3")
 APPLICATION: Final = """
