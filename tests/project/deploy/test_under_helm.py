@@ -233,7 +233,7 @@ def test_a_webhook_misses_no_upload(machine: ContainerMachine) -> None:
     until("the new pod catches up", lambda: count("meanwhile.jpg"))
     assert count("existing.jpg") == 1
 
-    run(guide("/set-position", "webhooks.md").replace("4711", "0"))
+    run(guide("/set-position", "reference/webhooks.md").replace("4711", "0"))
     until("all files are reported again", lambda: count("existing.jpg") == count("meanwhile.jpg") == 2)
 
     # After a restore, the position means nothing.
@@ -254,7 +254,7 @@ def test_a_webhook_misses_no_upload(machine: ContainerMachine) -> None:
     until("delivery goes on", lambda: count("last.jpg"))
 
     run(f"{UPGRADE} --set quintet.persistence.existingClaim={claim}")
-    run(guide("users remove webhook-", "webhooks.md").splitlines()[0])
+    run(guide("users remove webhook-", "reference/webhooks.md").splitlines()[0])
     assert "webhook" not in run("kubectl exec shop-quintet-0 -- quintet-fs users")
     run("helm uninstall shop --cascade foreground --wait")
 

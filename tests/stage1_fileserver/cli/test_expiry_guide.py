@@ -1,4 +1,4 @@
-"""Each cell of the table in docs/expiry.md, except for the web page's, and the rules for deleted files."""
+"""Each cell of the table in docs/reference/expiry.md, except for the web page's, and the rules for deleted files."""
 
 import itertools
 import json

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -13,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from tests.support.clusters import noise, program_environment
+from tests.support.clusters import ROOT, noise, program_environment
 from tests.support.mounts import (
     MakeMount,
     Mounted,
@@ -27,6 +28,15 @@ from tests.support.mounts import (
 from tests.support.programs import children, invoke, is_running, one_line
 
 pytestmark = pytest.mark.full
+
+
+def test_the_first_command_of_the_guide(make_mount: MakeMount, client: Client) -> None:
+    (arguments,) = re.findall(r"(?m)^quintet-fs mount (.*) ~/shop$", (ROOT / "docs/mount.md").read_text())
+    mount = make_mount(*arguments.split()).ready()
+    (mount.path / "first").write_text("saved")
+    assert client.read("shop/first").text == "saved"
+    client.delete("shop/first")
+
 
 # Ending
 

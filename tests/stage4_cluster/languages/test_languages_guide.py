@@ -1,4 +1,4 @@
-"""Run the examples of docs/other-languages.md, and what is peculiar to its JavaScript or its Go client."""
+"""Run the examples of docs/other-languages.md and its reference, and test the JavaScript and Go clients."""
 
 import json
 import re
@@ -21,7 +21,7 @@ pytestmark = [
     *(pytest.mark.skipif(not shutil.which(it), reason=f"{it} isn't installed") for it in ("node", "curl", "openssl")),
 ]
 
-GUIDE = (ROOT / "docs/other-languages.md").read_text()
+GUIDE = "".join((ROOT / "docs" / page).read_text() for page in ("other-languages.md", "reference/client-rules.md"))
 NODE = ("node", "--input-type=module", "--eval")
 PRELUDE = """
 import assert from "node:assert/strict";

@@ -1,6 +1,6 @@
 """Random requests to which memcached and Quintet must give the same replies.
 
-They avoid the differences that docs/memcached.md lists. Expiry times are far apart, so the test's speed is
+They avoid the differences that docs/reference/memcached.md lists. Expiry times are far apart, so the test's speed is
 irrelevant.
 """
 

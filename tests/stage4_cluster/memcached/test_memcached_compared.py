@@ -113,7 +113,7 @@ DIFFERENCES = [
     (b"me none\n", b"ERROR\n", b"EN\n"),
     (b"flush_all 1000\n", b"CLIENT_ERROR\n", b"OK\n"),
 ]
-"""Requests, Quintet's replies and memcached's, for the differences that docs/memcached.md lists."""
+"""Requests, Quintet's replies and memcached's, for the differences that docs/reference/memcached.md lists."""
 
 
 def test_intended_differences(quintet: TextClient, memcached: TextClient) -> None:

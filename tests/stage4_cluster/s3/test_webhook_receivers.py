@@ -159,7 +159,7 @@ def without_own_values(fields):
 
 
 def with_documented_differences(fields):
-    """Change one of MinIO's events as docs/webhooks.md says."""
+    """Change one of MinIO's events as docs/reference/webhooks.md says."""
     changed = {name: "" if name.startswith(ABOUT_THE_REQUEST) else value for name, value in fields.items()}
     changed.pop("Records.responseElements.content-length", None)  # Only some of MinIO's replies have it.
     for name in ("EventName", "Records.eventName"):
