@@ -84,7 +84,7 @@ def naming(subject: str = "") -> Iterator[None]:
     try:
         yield
     except BadRequestError as error:
-        error.args = (f"{subject or error.name}: {error}",)
+        error.args = (f"{subject or error.escaped_name}: {error}",)
         raise
 
 

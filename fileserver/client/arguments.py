@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
-from fileserver.client.results import EscapedBytes, EscapedText, LiteralPath, has_escapes, returned_text
+from fileserver.client.results import EscapedBytes
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
@@ -100,18 +100,16 @@ def check_wait(meaning: str, seconds: Seconds) -> float:
 
 
 def encode_name(name: AnyName) -> bytes:
-    """Encode a name, escaping white space and control characters."""
+    """Return the name of a file. Text is a path, and bytes are a name in which white space may be unescaped."""
     if not isinstance(name, str | bytes | bytearray | memoryview):
         name = names.name_of(encode_path(name))
-    elif type(name) is LiteralPath:
-        name = name_of(name)
     try:
         encoded = name.encode() if isinstance(name, str) else bytes(name)
     except UnicodeEncodeError:
         raise BadRequestError(f"a name must be valid UTF-8: {name!a}") from None
     if not _is_plain(encoded):
-        if isinstance(name, str) and "%" in name:
-            refuse_escapes(name)
+        if isinstance(name, str):
+            encoded = names.name_of(encoded)
         try:
             encoded.decode()
         except UnicodeDecodeError as error:
@@ -123,18 +121,6 @@ def encode_name(name: AnyName) -> bytes:
         if not encoded or is_too_long(encoded):
             raise BadRequestError(f"a path must have 1 to {PATH_BYTES_MAX} bytes, not {len(names.path_of(encoded))}")
     return encoded
-
-
-def refuse_escapes(text: str) -> None:
-    """Raise BadRequestError if text has an escape, unless the client has returned it as a name."""
-    if type(text) is EscapedText or not has_escapes(text):
-        return
-    name = text.encode(errors="replace")
-    other_path = text_of(names.path_of(name))
-    raise BadRequestError(
-        f"{text!r} is ambiguous, because it contains an escape: pass PurePosixPath({text!r}) for exactly that path, "
-        f"or the name {name!r} for the path {other_path!r}"
-    )
 
 
 def encode_path(path: object) -> bytes:
@@ -150,17 +136,17 @@ def encode_path(path: object) -> bytes:
 
 
 def name_of(path: AnyName) -> str:
-    """Return the name of the file with this path. They differ only in white space, control characters and ``%``."""
+    """Return the text that identifies the file with this path in the clients, which is that path."""
     if isinstance(path, os.PathLike):
-        path = encode_path(path)
-    elif isinstance(path, EscapedText | EscapedBytes):  # The client has returned this as a name.
-        path = names.path_of(encode_name(path))
-    return returned_text(names.name_of(path.encode() if isinstance(path, str) else path).decode())
+        return encode_path(path).decode()
+    if isinstance(path, EscapedBytes):  # The client has returned this as a name.
+        return names.path_of(path).decode()
+    return path if isinstance(path, str) else path.decode()
 
 
 def encode_any_name(name: AnyName) -> bytes:
     """Like `encode_name`, for text that can't be meant as a path, such as the name of a user."""
-    return encode_name(returned_text(name) if isinstance(name, str) else name)
+    return encode_name(name.encode(errors="surrogatepass") if isinstance(name, str) else name)
 
 
 def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:
@@ -417,10 +403,9 @@ def _source_and_target(name: AnyName, target: AnyName) -> tuple[bytes, bytes]:
 
 def folder_target_error(name: bytes, folder: bytes) -> ValueError:
     """Return the error for copying or renaming a file onto a folder."""
-    full_name = (folder + name.rpartition(b"/")[2]).decode(errors="replace")
-    return ValueError(
-        f"the target {folder.decode()!r} is a folder: pass the file's full new name, such as {full_name!r}"
-    )
+    full_path = text_of(names.path_of(folder + name.rpartition(b"/")[2]))
+    target = text_of(names.path_of(folder))
+    return ValueError(f"the target {target!r} is a folder: pass the file's full new name, such as {full_path!r}")
 
 
 def rename_all_command(prefix: AnyName, target: AnyName) -> commands.RenameAll:
@@ -431,7 +416,7 @@ def rename_all_command(prefix: AnyName, target: AnyName) -> commands.RenameAll:
     new = encode_nonempty_prefix(target)
     refuse_starred_target(encode_nonempty_prefix(prefix), new)
     if old.endswith(b"/") != new.endswith(b"/"):
-        folders = tuple(each.removesuffix(b"/").decode(errors="replace") + "/" for each in (old, new))
+        folders = tuple(text_of(names.path_of(each)).removesuffix("/") + "/" for each in (old, new))
         raise BadRequestError(f"only one of the prefixes ends with '/': for a folder, call rename_all{folders!r}")
     return commands.RenameAll(old, new)
 

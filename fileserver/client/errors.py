@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import TypeVar
 
-from fileserver.client.results import Instant, Summary, returned_path, returned_text
+from fileserver.client.results import Instant, Summary
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 from fileserver.model.keeping.kept import Unknown
@@ -23,17 +23,14 @@ class ClientError(Exception):
 
     error: Error | None = None
     """The server's reply, as a type of :mod:`fileserver.model.errors`; None if no server has refused the request."""
-    _name = ""
+    escaped_name = ""
+    """`name` as the line protocol spells it, for messages."""
     _reason: Reason | None = None
 
     @property
     def name(self) -> str:
-        """The file that the request is about, or at which a transaction was refused; otherwise empty."""
-        return returned_text(self._name)
-
-    @name.setter
-    def name(self, name: str) -> None:
-        self._name = name
+        """The path of the file that the request is about, or at which a transaction was refused; otherwise empty."""
+        return text_of(path_of(self.escaped_name.encode(errors="replace")))
 
     @property
     def reason(self) -> Reason | None:
@@ -57,7 +54,7 @@ class NoSuchFileError(ClientError):
 
     def __init__(self, message: str = "there is no such file", name: str = "") -> None:
         super().__init__(message)
-        self.name = name
+        self.escaped_name = name
 
 
 class VersionError(ClientError):
@@ -67,7 +64,7 @@ class VersionError(ClientError):
         super().__init__(version, name)
         self.version = version
         """The file's current version."""
-        self.name = name
+        self.escaped_name = name
 
     def __str__(self) -> str:
         return f"the version of {self.args[1] or 'the file'} is {self.version}"
@@ -80,7 +77,7 @@ class ChangedAgainError(VersionError):
         first = min(reasons)
         super().__init__(0, first.decode("utf-8", "replace"))
         self.args = reasons, undone
-        self.reasons = {returned_path(text_of(path_of(name))): why for name, why in reasons.items()}
+        self.reasons = {text_of(path_of(name)): why for name, why in reasons.items()}
         """Why each file is in the way, by path."""
         self.paths = sorted(self.reasons)
         self.undone = undone
@@ -117,7 +114,7 @@ class DataLossError(BadRequestError):
         super().__init__(loss, paths)
         self.loss = loss
         """Says what would be lost."""
-        self.paths = [*map(returned_path, paths)]
+        self.paths = [*paths]
         """The files that would be affected."""
 
     def __str__(self) -> str:

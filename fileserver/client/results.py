@@ -1,8 +1,6 @@
 """Files and their changes, as the clients return them.
 
-The text ``a%20b`` is the name of one file and the path of another. Most methods take names, but `put` and `get` take
-paths. So ambiguous results get a subclass that says which they are, and methods that take names refuse such text
-without one. All other results stay plain, because some serializers reject subclasses.
+``a%20b`` is the name of one file and the path of another. In the clients, text is always a path, and bytes are a name.
 """
 
 from __future__ import annotations
@@ -28,20 +26,8 @@ _WHAT = {kind: kind.name.lower() for kind in EventKind}
 _PERCENT: Final = ord("%")
 
 
-class LiteralPath(str):
-    """A path that looks as if it had escapes."""
-
-    __slots__ = ()
-
-
-class EscapedText(str):
-    """A name with escapes, as text."""
-
-    __slots__ = ()
-
-
 class EscapedBytes(bytes):
-    """A name with escapes."""
+    """A name with escapes. `put` and `get` take any other bytes as a path, as they do for local files."""
 
     __slots__ = ()
 
@@ -53,22 +39,6 @@ def returned_name(name: bytes) -> bytes:
     return name
 
 
-def returned_text(name: str) -> str:
-    """Return a name as text for a result."""
-    return EscapedText(name) if "%" in name and has_escapes(name) else name
-
-
-def returned_path(path: str) -> str:
-    """Return a path for a result."""
-    return LiteralPath(path) if "%" in path and has_escapes(path) else path
-
-
-def has_escapes(text: str) -> bool:
-    """Return whether text means one file as a name, and another as a path."""
-    encoded = text.encode(errors="replace")
-    return path_of(encoded) != encoded
-
-
 class _Named:
     """A result with the name of a file."""
 
@@ -76,15 +46,14 @@ class _Named:
     name: bytes
 
     @property
-    def text_name(self) -> str:
-        """The name as text. Names are always valid UTF-8."""
-        text = self.name.decode()
-        return returned_text(text) if "%" in text else text
-
-    @property
     def path(self) -> str:
         """The name without its escapes: ``a b`` for ``a%20b``. Like the name, it can be passed to any method."""
-        return returned_path(path_of(self.name).decode())
+        return path_of(self.name).decode()
+
+    @property
+    def text_name(self) -> str:
+        """The same as `path`."""
+        return self.path
 
 
 @frozen

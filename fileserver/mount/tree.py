@@ -393,4 +393,4 @@ def _no_directory(name: Name) -> list[TransactionCommand]:
 
 
 def _is_about(error: ClientError, name: Name) -> bool:
-    return error.name == name.decode()
+    return error.escaped_name == name.decode()

@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from tests.product.clusters import PATIENCE_SECONDS, Login, Machine, settings_of
 from tests.product.limits import shift_clocks
 from tests.product.steps.backups import flip_last_byte
-from tests.product.ways import METHODS_WITH_CONTENT, REFUSALS, WAYS, Gateway, Http, as_path
+from tests.product.ways import METHODS_WITH_CONTENT, REFUSALS, WAYS, Gateway, Http
 from tests.product.world import World
 from tests.support.clusters import program_environment
 
@@ -50,7 +50,7 @@ def _via(servers: str, way: str, cluster: str, user: str, method: str, *words: s
             admin.await_gateway()
     with WAYS[way](Login.read(Path(cluster), user, servers.split(","))) as opened:
         try:
-            sys.stdout.buffer.write(getattr(opened, method)(*map(as_path, words), *content) or b"")
+            sys.stdout.buffer.write(getattr(opened, method)(*words, *content) or b"")
         except REFUSALS as error:
             sys.exit(repr(error))
 

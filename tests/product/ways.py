@@ -21,10 +21,10 @@ from botocore.exceptions import ClientError as S3Error
 from pymemcache import Client as MemcachedClient
 from pymemcache import MemcacheError
 
-from fileserver.client import AsyncClient, BadRequestError, ClientError, name_of
-from fileserver.client.results import has_escapes, returned_path
+from fileserver.client import AsyncClient, BadRequestError, ClientError
 from fileserver.client.session import run
 from fileserver.model.commands import DeleteVersion, Proposal
+from fileserver.model.names import name_of, path_of
 from tests.product.clusters import PATIENCE_SECONDS, Login, eventually
 from tests.product.limits import small_limits
 from tests.product.model import DAY_SECONDS, require
@@ -60,14 +60,9 @@ def listing(sizes: Iterable[tuple[str, int]]) -> bytes:
     return "".join(f"{path} {size}\n" for path, size in sizes if not path.endswith("/")).encode()
 
 
-def as_path(word):
-    """Return a word as the Python clients take it for a path. Unlike a PurePosixPath, this keeps a final slash."""
-    return returned_path(word) if type(word) is str else word
-
-
 def as_argument(path):
     """Return a path as ``bin/fs`` takes it, even beside its lookalike."""
-    return name_of(path) if has_escapes(path) else path
+    return path if path_of(path.encode()) == path.encode() else name_of(path.encode()).decode()
 
 
 def _range(offset: str, size: str) -> str:
@@ -138,7 +133,7 @@ class Blocking(Way):
             transaction.check(other_path, 0)
 
     def delete_version(self, path, number):
-        command = DeleteVersion(name_of(path.encode()).encode(), int(number))
+        command = DeleteVersion(name_of(path.encode()), int(number))
         run(self.client.session.call(Proposal((command,))))
 
     def undo(self, path, *switches):
@@ -215,7 +210,7 @@ class Blocking(Way):
                 with self.client.lock(path, lease_seconds=DAY_SECONDS), trio.fail_after(PATIENCE_SECONDS):
                     for number in range(int(count)):
                         nursery.start_soon(take_turn, client, number)
-                        while len(await client.list(as_path(f"{path}.waiting-"))) <= number:  # noqa: ASYNC110
+                        while len(await client.list(f"{path}.waiting-")) <= number:  # noqa: ASYNC110
                             await trio.sleep(0.01)
 
         trio.run(queue_up)
@@ -569,7 +564,7 @@ class Memcached(Way):
         with closing(client):
             if self.login.token:
                 client.set("sign-in", f"{self.login.user} {self.login.token}")
-            answer = getattr(client, method)(name_of(path.encode()), *arguments, **options)
+            answer = getattr(client, method)(name_of(path.encode()).decode(), *arguments, **options)
         if answer is None or answer is False:
             raise Refused("not found")
         return answer

@@ -23,7 +23,7 @@ from tests.product.limits import PROGRAM, small_limits
 from tests.product.losses import TAKING_BACK, folder_in, is_refused_for_loss, run_without_loss
 from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Protection, Tree, check_outcome, require
 from tests.product.protection import check_protected
-from tests.product.ways import REFUSALS, WAYS, Gateway, Way, as_argument, as_path, listing
+from tests.product.ways import REFUSALS, WAYS, Gateway, Way, as_argument, listing
 from tests.support import ports
 from tests.support.mounts import Mounted, why_no_mounts
 from tests.support.processes import Process
@@ -341,7 +341,7 @@ class World(ExitStack):
 
         def act() -> Result:
             try:
-                return Result(0, action(*map(as_path, words), *([data.content] if data else [])) or b"")
+                return Result(0, action(*words, *([data.content] if data else [])) or b"")
             except REFUSALS as error:
                 return Result(2, errors=f"{error!r}: {error}", exception=error)
 

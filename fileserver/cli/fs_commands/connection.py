@@ -20,7 +20,6 @@ from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
 from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting, variable_for
-from fileserver.client.results import has_escapes
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
@@ -224,7 +223,7 @@ class ClusterAccess:
 
     def refuse_ambiguous(self, *prefixes: str) -> None:
         """Call `refuse_ambiguous_prefixes`, for a command that hasn't connected yet."""
-        if any(map(has_escapes, prefixes)):
+        if any("%" in each for each in prefixes):
             with self.connected() as client:
                 refuse_ambiguous_prefixes(client, *prefixes)
 

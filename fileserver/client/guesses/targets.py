@@ -26,7 +26,7 @@ def lock_error(name: bytes, version: int) -> LockAsDataError:
         f"use two different names, such as lock({text + '.lock'!r}) for the data in {text!r}. "
         "To change an announcement, call announce() again"
     )
-    error.name = text
+    error.escaped_name = text
     return error
 
 

@@ -39,7 +39,7 @@ async def explain_absence(session: AnySession, name: Name, version: int) -> Abse
     except GoneError:
         return Absence(await _cause_without_history(session, name, version), f"see versions {quoted}")
     if not changes or changes[0].name != name:
-        owner = changes[0].text_name if changes else "another file"  # The log omits what the user may not read.
+        owner = changes[0].name.decode() if changes else "another file"  # The log omits what the user may not read.
         return Absence(f"version {version} is a change of {owner}", f"for those of {text}, see log --name {quoted}")
     match changes[0].what:
         case "delete":

@@ -206,7 +206,7 @@ async def _explained(
         )
     explained = UnknownPastError(text, error.version, since)
     explained.error = error.error
-    explained.name = text_of(name)
+    explained.escaped_name = text_of(name)
     explained.unknown = unknown
     return explained
 
@@ -287,7 +287,7 @@ async def _locate_known(session: AnySession, name: Name, when: int | datetime, *
     unruled = [error for error in others if isinstance(error, UnknownPastError)]
     if len(unruled) > 1:  # The error suggests a rule, which should be for what the name is now.
         is_folder = bool(files_in(await session.call(ListFiles(name + b"/", limit=1))))
-        raise next(error for error in unruled if error.name.endswith("/") is is_folder)
+        raise next(error for error in unruled if error.escaped_name.endswith("/") is is_folder)
     if unruled:
         raise unruled[0]
     raise others[0]

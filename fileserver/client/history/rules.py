@@ -67,7 +67,7 @@ async def refuse_removals(session: AnySession, change: SetRule) -> None:
 
 def blame_rule(error: NoSuchFileError) -> None:
     """Make an error say that a rule is missing, rather than a file."""
-    error.args = (f"there is no rule for the prefix {error.name!r}",)
+    error.args = (f"there is no rule for the prefix {error.escaped_name!r}",)
 
 
 async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:

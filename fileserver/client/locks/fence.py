@@ -80,7 +80,7 @@ class Fence:
 
     async def _is_due_to_lock(self, refusal: NoSuchFileError | VersionError) -> bool:
         """Tell a lost lock from a failed condition of the caller, which can be about the lock's file too."""
-        if path_of(refusal.name.encode()) != path_of(self._name):
+        if path_of(refusal.escaped_name.encode()) != path_of(self._name):
             return False
         try:
             reply = await self._session.call_urgently(Stat(self._name), REPLY_SECONDS)

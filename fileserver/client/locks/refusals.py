@@ -18,5 +18,5 @@ def refuse_held_lock(name: Name, file: File) -> None:
         refusal = lock_held(name, file.version)
         error = LockHeldError(refusal.message)
         error.error = refusal
-        error.name = text_of(name)
+        error.escaped_name = text_of(name)
         raise error

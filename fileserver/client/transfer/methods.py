@@ -18,10 +18,10 @@ import anyio
 import anyio.to_thread
 from anyio.from_thread import start_blocking_portal
 
-from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path, refuse_escapes
-from fileserver.client.errors import DataLossError, IncompleteError, NoSuchFileError
+from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path
+from fileserver.client.errors import DataLossError, IncompleteError
 from fileserver.client.options import ClientOptions
-from fileserver.client.results import EscapedBytes, EscapedText, Summary, returned_path
+from fileserver.client.results import EscapedBytes, Summary
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.transfer.ends import transfers_to_get, transfers_to_put
 from fileserver.client.transfer.get import Get
@@ -73,14 +73,6 @@ class Job:
 
     async def get(self, path: AnyName, local: AnyPath | None, at: When | None = None) -> Summary:
         """Download a file or folder."""
-        try:
-            return await self._get(path, local, at)
-        except NoSuchFileError:
-            if type(path) is str:  # The caller may have meant a name.
-                refuse_escapes(path)
-            raise
-
-    async def _get(self, path: AnyName, local: AnyPath | None, at: When | None) -> Summary:
         source = _remote(path)
         target = None if local is None else _local(local)
         async with Remote.connected(self._options.async_session(), writes=False) as client:
@@ -108,7 +100,7 @@ class Job:
     def changed(self, action: Action, path: bytes, size_bytes: int) -> None:
         """Record a change."""
         _, target_path = self._paths_of(path)
-        target = returned_path(os.fsdecode(target_path))
+        target = os.fsdecode(target_path)
         if action == "delete":
             self._summary.deleted.append(target)
         else:
@@ -122,7 +114,7 @@ class Job:
     def failed(self, path: bytes, why: str) -> None:
         """Record a failure."""
         source_path, _ = self._paths_of(path)
-        self._summary.failed[returned_path(os.fsdecode(source_path))] = why
+        self._summary.failed[os.fsdecode(source_path)] = why
 
     def warn(self, text: str) -> None:
         """Record a warning."""
@@ -144,7 +136,7 @@ def _local(path: AnyPath) -> bytes:
 
 
 def _remote(path: AnyName) -> bytes:
-    if isinstance(path, EscapedBytes | EscapedText):
+    if isinstance(path, EscapedBytes):
         return path_of(encode_name(path))
     # A concrete Path is local, so the caller has probably swapped the source and the target.
     if isinstance(path, PurePosixPath) and not isinstance(path, Path):

@@ -102,5 +102,5 @@ def _contention_error(name: bytes, conflicts: int, timeout_seconds: float) -> No
         f"{text} wasn't updated within {timeout_seconds:g} s, because other writers changed it during all "
         f"{conflicts} attempts: try again, or let the writers share a lock"
     )
-    error.name = text
+    error.escaped_name = text
     return error

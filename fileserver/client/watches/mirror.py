@@ -24,8 +24,9 @@ from fileserver.client.forks import OriginalProcess, ProcessMutex
 from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.grace import OutageGrace
-from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
+from fileserver.client.watches.snapshot import NO_FILES, Snapshot
 from fileserver.client.watches.watch import Watcher
+from fileserver.model.names import path_of
 
 T = TypeVar("T")
 CONFIRM_SECONDS = 1.0
@@ -52,7 +53,7 @@ class Mirroring:
         has_grace: bool = False,
     ) -> None:
         """``on_update`` gets each new snapshot before it replaces `snapshot`. For ``has_grace``, see `OutageGrace`."""
-        self.key_prefix: Final = encode_prefix(prefix).decode(errors="ignore")  # It may end within a character.
+        self.key_prefix: Final = path_of(encode_prefix(prefix)).decode(errors="ignore")  # It may split a character.
         self.snapshot = Snapshot(0, {}, {}, 0, prefix=self.key_prefix)
         self.error: Exception | None = None
         """What keeps the mirror from being updated, if that is something other than an unreachable cluster."""
@@ -273,15 +274,15 @@ class _MirrorBase(Mapping[str, bytes]):
     def get(self, name: AnyName, /, default: T) -> bytes | T: ...
     def get(self, name: Any, /, default: Any = None) -> Any:
         """Return the content of a file, or ``default`` if there is no such file."""
-        if type(name) is str and "%" not in name and self._files:
+        if type(name) is str and self._files:
             if (content := self._files.get(name)) is not None:
                 return content
-            if is_escaped(name) and name.startswith(self._core.key_prefix):
+            if name.startswith(self._core.key_prefix):
                 return default
         return self.snapshot().get(name, default)
 
     def __contains__(self, name: object) -> bool:
-        if type(name) is str and "%" not in name and name in self._files:
+        if type(name) is str and name in self._files:
             return True
         return self.get(name) is not None  # type: ignore[call-overload]
 

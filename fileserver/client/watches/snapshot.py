@@ -11,42 +11,22 @@ from math import isqrt
 from os import PathLike
 from typing import Any, Final
 
-from fileserver.client.arguments import AnyName, name_of, refuse_escapes
-from fileserver.client.results import Change, LiteralPath, returned_text
-from fileserver.model.names import stored_name
+from fileserver.client.arguments import AnyName, name_of
+from fileserver.client.results import Change
+from fileserver.model.names import path_of
 
 
-def is_escaped(name: str) -> bool:
-    """Return True only if a name has no white space or control characters. This is faster than escaping it."""
-    return name.isprintable() and " " not in name
-
-
-def _as_text(key: Any) -> Any:
-    """Return the name that a key stands for. Raises BadRequestError. A mapping can be asked for any key."""
-    if isinstance(key, LiteralPath | PathLike):
-        return name_of(key)
+def _as_path(key: Any) -> Any:
+    """Return the path that a key stands for. A mapping can be asked for any key."""
     if isinstance(key, bytes):
-        return key.decode(errors="surrogateescape")
-    if isinstance(key, str):
-        refuse_escapes(key)
-    return key
-
-
-def _escaped(name: Any) -> Any:
-    """Return a name with its white space escaped."""
-    if not isinstance(name, str) or is_escaped(name):
-        return name
-    try:
-        return returned_text(stored_name(name.encode()).decode())
-    except UnicodeEncodeError:  # No file has such a name.
-        return name
+        return path_of(key).decode(errors="surrogateescape")
+    return name_of(key) if isinstance(key, PathLike) else key
 
 
 class Snapshot(Mapping[str, bytes]):
-    """The content of files by their full names, in order. It never changes.
+    """The content of files by their full paths, in order. It never changes.
 
-    A name can also be looked up as bytes, as a PurePosixPath, and with its white space unescaped. Text with an
-    escape is refused, unless the client has returned it.
+    A file can also be looked up by a PurePosixPath, or by its name as bytes.
     """
 
     __slots__ = ("_count", "_prefix", "_recent", "_shared", "revision", "version")
@@ -74,11 +54,9 @@ class Snapshot(Mapping[str, bytes]):
         return f"<Snapshot of {len(self)} files at version {self.version}>"
 
     def __getitem__(self, name: AnyName) -> bytes:
-        text: Any = name if type(name) is str and "%" not in name else _as_text(name)
+        text: Any = name if type(name) is str else _as_path(name)
         content = self._recent[text] if text in self._recent else self._shared.get(text)
         if content is None:
-            if (stored := _escaped(text)) != text:
-                return self[stored]
             if isinstance(text, str) and not text.startswith(self._prefix):
                 self._refuse_relative(text)
             raise KeyError(name)
@@ -106,7 +84,7 @@ class Snapshot(Mapping[str, bytes]):
         contents: dict[str, bytes | None] = {}  # None for a file that is gone.
         appended: dict[str, list[bytes]] = {}
         for change in changes:
-            name = change.text_name
+            name = change.path
             what = change.what
             if what == "reset":
                 base = NO_FILES

@@ -27,7 +27,6 @@ from tests.product.steps import step
 from tests.product.steps.files import json_lines
 from tests.product.steps.folders import tree_at
 from tests.product.steps.locks import locked_in_mount, note_lock
-from tests.product.ways import as_path
 from tests.product.world import assume
 
 
@@ -227,6 +226,6 @@ def _check_instant(world, cluster, then: Instant, damaged: str):
         if name == damaged:  # Its versions may have shared the damaged content.
             continue
         require(
-            admin.read(as_path(world.top + name), at=then.version).content == file.content,
+            admin.read(world.top + name, at=then.version).content == file.content,
             f"the past of {name} differs",
         )

@@ -10,7 +10,6 @@ from tests.product.clusters import eventually
 from tests.product.model import require
 from tests.product.steps import step
 from tests.product.steps.files import check_way
-from tests.product.ways import as_path
 from tests.product.world import assume
 
 _FILE_BYTES = 70_000
@@ -60,7 +59,7 @@ def limit_versions(world, limit):
         for _ in range(4):
             data = world.data(_FILE_BYTES)
             world.manage("write", path, data=data)
-            written[admin.stat(as_path(path)).version] = data.content
+            written[admin.stat(path).version] = data.content
         require(kept_count() == 3, f"a rule keeps {kept_count()} of 3 versions")
         if limit[0] == "--versions":
             require(world.fs("keep", folder, *limit, user="admin").status, "a script removes versions without --yes")
@@ -69,7 +68,7 @@ def limit_versions(world, limit):
         eventually(lambda: kept_count() == wanted_count, f"the rule doesn't keep {wanted_count} versions")
         for version in [*written][-1 - wanted_count :]:
             require(
-                admin.read(as_path(path), version=version).content == written[version],
+                admin.read(path, version=version).content == written[version],
                 "a kept version has other content",
             )
         if limit != ("--off",):
@@ -91,7 +90,7 @@ def recover_within_quota(world, damage):
         world.manage("keep", folder)
         world.manage("quota", folder, "--bytes", 100_000)
         world.manage("write", path, data=world.data(_FILE_BYTES))
-        version = admin.stat(as_path(path)).version
+        version = admin.stat(path).version
         world.manage(damage, path, *{"delete": (), "append": ("junk",), "mv": (f"{path}.locked",)}[damage])
         world.manage("revert", "-r", folder, "--at", version)
         require(is_accepted(1000), "a quota counts reverted content twice")

@@ -21,7 +21,6 @@ from tests.product.steps.backups import replace_cluster
 from tests.product.steps.locks import held_locks
 from tests.product.steps.s3 import ask
 from tests.product.steps.servers import send, start
-from tests.product.ways import as_path
 from tests.product.world import Computed, Result, assume
 from tests.support.processes import Process
 
@@ -340,7 +339,7 @@ def write_to_standby(world, change, moment):
         command = f"echo -n {label}$n | fs {world.here.name} admin write {path}"
         world.note(before=f"for n in $(seq {count}); do {command}; done")
         for number in range(1, count + 1):
-            world.admin(world.here).write(as_path(path), f"{label}{number}")
+            world.admin(world.here).write(path, f"{label}{number}")
 
     # No content repeats. Otherwise an undo could leave the file equal to the source's, which rightly stops nothing.
     write_to_source(moment, "before")
@@ -411,7 +410,7 @@ def roll_back_source(world, copy_is, later_writes):
 
 
 def _await_arrival(world, path):
-    content = world.admin(world.here).read(as_path(path)).content
+    content = world.admin(world.here).read(path).content
     world.note("sleep", 2)
     eventually(lambda: _content_in(world.admin(world.there), path) == content, f"{path} doesn't arrive")
 
@@ -475,7 +474,7 @@ def block_standby_with_locks(world, how):
                 world.via("client", "touch_current", first, 1)
             else:
                 world.via("client", "delete_current", first)
-        content = world.admin(world.here).read(as_path(first)).content
+        content = world.admin(world.here).read(first).content
         eventually(lambda: _content_in(target, first) == content, "a file doesn't arrive once its lock has gone")
     _check_blocked(world, versions[1], second)
     with world.using(world.there):
@@ -516,12 +515,12 @@ def _write_to_source(world, path, size=9):
     world.expect(
         world.via("client", "write", path, data=data), Intent({path.removeprefix(world.top): File(data.content)})
     )
-    return world.admin(world.here).stat(as_path(path)).version
+    return world.admin(world.here).stat(path).version
 
 
 def _content_in(client, path):
     with suppress(NoSuchFileError):
-        return client.read(as_path(path)).content
+        return client.read(path).content
     return None
 
 

@@ -6,7 +6,7 @@ from tests.product.model import DAY_SECONDS, NAMES, SIZES, File, Intent, require
 from tests.product.steps import step
 from tests.product.steps.backups import back_up_to_file, restore_some
 from tests.product.steps.files import EMPTY
-from tests.product.ways import as_argument, as_path, ways_to
+from tests.product.ways import as_argument, ways_to
 from tests.product.world import Computed, Data, assume
 
 _RANGE = range(-(2**63), 2**63)
@@ -14,9 +14,7 @@ _RANGE = range(-(2**63), 2**63)
 
 def _version_of(world, name):
     path = world.top + name
-    return Computed(
-        world.admin(world.here).stat(as_path(path)).version, f"$(version {world.here.name} '{as_argument(path)}')"
-    )
+    return Computed(world.admin(world.here).stat(path).version, f"$(version {world.here.name} '{as_argument(path)}')")
 
 
 @step("write", opens=True, weight=2, name=NAMES, number=(41, -1, 2**63 - 1))

@@ -16,7 +16,7 @@ from tests.product.model import (
     require,
 )
 from tests.product.steps import step
-from tests.product.ways import as_argument, as_path, listing, ways_to
+from tests.product.ways import as_argument, listing, ways_to
 from tests.product.world import Computed, assume
 
 EMPTY = File(b"")
@@ -72,7 +72,7 @@ def write_expiring(world, way, name, size):
 
 
 def _check_lives_for_a_day(world, name):
-    seconds = world.admin(world.here).stat(as_path(world.top + name)).expires_in_seconds
+    seconds = world.admin(world.here).stat(world.top + name).expires_in_seconds
     require(DAY_SECONDS - 600 < seconds <= DAY_SECONDS, f"{name} expires in {seconds} s instead of a day")
 
 
@@ -154,7 +154,7 @@ def let_expire(world, name):
         else:
             result = world.fs("touch", world.top + name, 1)
         world.note("sleep", 2)
-        eventually(lambda: not world.admin(world.here).exists(as_path(world.top + name)), f"{name} doesn't expire")
+        eventually(lambda: not world.admin(world.here).exists(world.top + name), f"{name} doesn't expire")
         world.expect(result, Intent({name: None}, names_version=True))
         world.model.expiries.add((world.model.instants[-1].version, name))
 
@@ -165,7 +165,7 @@ def cas(world, name, is_current):
     exists = name in world.model.tree.files
     if exists and is_current:
         version = Computed(
-            world.admin(world.here).stat(as_path(path)).version, f"$(version {world.here.name} '{as_argument(path)}')"
+            world.admin(world.here).stat(path).version, f"$(version {world.here.name} '{as_argument(path)}')"
         )
     obstacle = "the version is wrong" * (exists and not is_current)
     new = File(data.content, is_private=world.model.tree.files.get(name, EMPTY).is_private)

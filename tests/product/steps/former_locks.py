@@ -7,7 +7,6 @@ from tests.product.model import DAY_SECONDS, NAMES, require
 from tests.product.protection import stored_versions
 from tests.product.steps import step
 from tests.product.steps.s3 import ask
-from tests.product.ways import as_path
 from tests.product.world import assume
 
 _ORIGINS = ("a lock", "marked data", "marked data that got a TTL")
@@ -24,7 +23,7 @@ def _do(world, method, *words, data=None, way="client"):
 
 
 def _create(world, origin, path, how):
-    if world.admin(world.here).exists(as_path(path)):
+    if world.admin(world.here).exists(path):
         _do(world, "delete_current", path)
     if origin == "a lock":  # A held lock can only be copied. An announcement is a lock that allows all changes.
         _do(world, "create_lock_file" if how == "copy" else "create_announcement_file", path, data=world.data(9))
@@ -79,16 +78,14 @@ def _check_kept(world, results, when):
     admin = world.admin(world.here)
     for number, (name, history) in enumerate(results.items(), world.number()):
         path = world.top + name
-        file = admin.read(as_path(path))
+        file = admin.read(path)
         if number % 2:
             _do(world, "write", path, data=world.data(9))
         else:
             _do(world, "delete", path)
         versions = {each.file.version for key, each in stored_versions(admin, world.top).items() if key[0] == name}
         require(file.version in versions, f"{history} {when}, isn't kept")
-        require(
-            admin.read(as_path(path), version=file.version).content == file.content, f"{history} {when}, has changed"
-        )
+        require(admin.read(path, version=file.version).content == file.content, f"{history} {when}, has changed")
 
 
 @step("keep", how=_CHANGES, rule=_RULES)

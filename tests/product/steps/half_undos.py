@@ -13,7 +13,6 @@ from tests.product.steps import step
 from tests.product.steps.bounds import separate_folder
 from tests.product.steps.files import check_way
 from tests.product.steps.undoing import Mistake, run_undo
-from tests.product.ways import as_path
 from tests.product.world import Computed
 
 
@@ -62,7 +61,7 @@ def _moved_files(world, sizes, *, has_rule, replaces=False, has_net=False):
             original, path = f"{folder}old/{number}", f"{folder}new/{number}"
             _through_s3(world, "copy", original, path)
             _through_s3(world, "delete", original)
-            copies[original] = Copy(path, world.admin(world.here).stat(as_path(path)).version, data.content)
+            copies[original] = Copy(path, world.admin(world.here).stat(path).version, data.content)
         since = Computed(int(before) + 1, f"$(({before.expression} + 1))")
         yield Move(folder, since, _version_now(world), copies)
         if has_rule:
@@ -74,7 +73,7 @@ def _moved_files(world, sizes, *, has_rule, replaces=False, has_net=False):
 
 def _read(world, path, version=None):
     with suppress(NoSuchFileError, GoneError):
-        return world.admin(world.here).read(as_path(path), version=version).content
+        return world.admin(world.here).read(path, version=version).content
     return None
 
 

@@ -13,7 +13,7 @@ from tests.product.clusters import PATIENCE_SECONDS, DeployedCluster, Login, eve
 from tests.product.model import DAY_SECONDS, NAMES, File, Intent, have_clash
 from tests.product.recipes import RECIPES
 from tests.product.steps import step
-from tests.product.ways import Blocking, as_path
+from tests.product.ways import Blocking
 from tests.product.world import OpenFile, Result, assume
 from tests.support.processes import Process
 
@@ -69,7 +69,7 @@ def note_lock(world, cluster, name):
 
 def _version(world, cluster, name):
     admin = world.admin(cluster)
-    return admin.exists(as_path(world.top + name)) and admin.stat(as_path(world.top + name)).version
+    return admin.exists(world.top + name) and admin.stat(world.top + name).version
 
 
 def held_locks(world, cluster):
@@ -107,7 +107,7 @@ def locked_in_mount(world, names):
 
 def _identities(world):
     admin = world.admin(world.here)
-    return {admin.info(as_path(world.top + name)).identity: name for name in world.model.tree.files}
+    return {admin.info(world.top + name).identity: name for name in world.model.tree.files}
 
 
 def _is_current(world, file):
@@ -124,7 +124,7 @@ def open_in_mount(world, name, is_locked):
     world.note(path, before=f"exec {number}<", after=f"; flock {number}" * is_locked)
     descriptor = os.open(path, os.O_RDONLY)
     world.cleanups.callback(_close, descriptor)
-    identity = world.admin(world.here).info(as_path(world.top + name)).identity
+    identity = world.admin(world.here).info(world.top + name).identity
     if is_locked:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
     _open_files(world).append(OpenFile(descriptor, number, name, is_locked, identity, world.here.generation))
@@ -179,7 +179,7 @@ def hold_election(world, name):
     path, value = world.top + name, f"candidate {world.number()}"
     with world.using(cluster):
         world.free_name(name)
-    with world.admin(cluster).election(as_path(path), value, lease_seconds=DAY_SECONDS):
+    with world.admin(cluster).election(path, value, lease_seconds=DAY_SECONDS):
         thread, leaders = watch if watch and watch[0].is_alive() else _watch_leader(world, path)
         world.notes[key] = name, servers, thread, leaders
         world.note("fs", cluster.name, "admin", "lock", path, "--", "sleep", 2)
@@ -208,7 +208,7 @@ def follow_recipe(world, how, name):
 def _watch_leader(world, path):
     world.note("via", "client", world.here.name, "admin", "watch_leader", path, before="spawn", after="&")
     way, leaders = Blocking(world.here.login()), []
-    thread = Thread(target=way.watch_leader, args=(as_path(path), leaders.append), daemon=True)
+    thread = Thread(target=way.watch_leader, args=(path, leaders.append), daemon=True)
     thread.start()
     world.cleanups.callback(thread.join, PATIENCE_SECONDS)
     world.cleanups.enter_context(way)

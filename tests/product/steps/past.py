@@ -8,7 +8,6 @@ from tests.product.steps import step
 from tests.product.steps.files import check_read, json_lines
 from tests.product.steps.folders import PATTERNS, check_get, excluding, included
 from tests.product.steps.locks import locked_in_mount
-from tests.product.ways import as_path
 from tests.product.world import assume
 
 AGES = (1, 2, 3, 6)
@@ -263,7 +262,7 @@ def purge(world, target):
         # Without a rule, only the history has these versions, and it serves them by number.
         for name, version in versions:
             with suppress(GoneError, NoSuchFileError):
-                world.admin(world.here).read(as_path(world.top + name), version=version)
+                world.admin(world.here).read(world.top + name, version=version)
                 raise Broken(f"the purged version {version} of {name} can still be read")
 
 
@@ -272,7 +271,7 @@ def _earlier_versions(world, names):
     found = []
     for name in sorted(names):
         with suppress(NoSuchFileError):
-            versions = world.admin(world.here).versions(as_path(world.top + name))
+            versions = world.admin(world.here).versions(world.top + name)
             found += [(name, each.version) for each in versions if not each.is_latest and not each.is_deletion]
     return found
 

@@ -9,7 +9,6 @@ from tests.product.protection import stored_versions
 from tests.product.steps import step
 from tests.product.steps.files import write
 from tests.product.steps.s3 import answer, ask, id_at
-from tests.product.ways import as_path
 from tests.product.world import assume
 
 _RETENTION = {"RetainUntilDate": f"{datetime.now(UTC) + timedelta(days=2):%Y-%m-%dT%H:%M:%SZ}"}
@@ -94,7 +93,7 @@ def try_to_destroy_versions(world, name):
     stored = stored_versions(admin, world.top)
     for number in sorted({min(numbers), max(numbers)}):
         version = stored[name, number]
-        place = sum(each.version > version.file.version for each in admin.versions(as_path(path)))
+        place = sum(each.version > version.file.version for each in admin.versions(path))
         options = {"Key": name, "VersionId": id_at(world, name, place, id_of(version))}
         options["BypassGovernanceRetention"] = (name, number) not in world.model.protection.governed
         ask(world, "put_object_retention", "admin", **options, Retention={})

@@ -9,7 +9,7 @@ from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_c
 from tests.product.steps import step
 from tests.product.steps.files import EMPTY, check_read
 from tests.product.steps.past import AGES, check_earlier_read, check_revert, file_revert
-from tests.product.ways import as_argument, as_path, ways_to
+from tests.product.ways import as_argument, ways_to
 from tests.product.world import Computed, assume
 
 
@@ -75,7 +75,7 @@ def revert_through_http(world, name):
     versions = [each["version"] for each in listed if not each.get("deleted")]
     assume(world.model.known_since is not None and len(versions) > 1)
     old = next((it.tree.files.get(name) for it in instants if it.version >= versions[-1]), None)
-    assume(old and old.content == world.admin(world.here).read(as_path(world.top + name), version=versions[-1]).content)
+    assume(old and old.content == world.admin(world.here).read(world.top + name, version=versions[-1]).content)
     lookup = f"$(fs {world.here.name} admin versions '{as_argument(world.top + name)}' | tail -1 | awk '{{print $1}}')"
     target = Computed(f"/revert/{path}?version={versions[-1]}", f"/revert/{path}?version={lookup}")
     may_expire = old.expires or bool(world.model.expiries)  # A version comes back with the TTL that it ended with.

@@ -8,7 +8,6 @@ import socket
 import pytest
 
 from fileserver.cli import fs as program
-from fileserver.client import name_of
 from fileserver.client.core.connection import Connection
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
@@ -16,11 +15,16 @@ from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.reverting import plan_revert
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, DeleteAll
 from fileserver.model.keeping.ttls import Chosen
+from fileserver.model.names import name_of
 from tests.support.cli.folders import TREE, fill, lines, objects
 from tests.support.cli.folders import client as client  # noqa: PLC0414 - a fixture
 from tests.support.programs import one_line
 
 pytestmark = pytest.mark.full
+
+
+def escaped(path):
+    return name_of(path.encode()).decode()
 
 
 def files(client):
@@ -93,7 +97,7 @@ def test_a_quota_for_a_prefix_with_white_space(fs):
 def test_where_files_go(fs, client, command, arguments, origins):
     before, words = files(client), shlex.split(f"{command} {arguments}")
     planned = objects(fs(*words, "--dry-run", "--json"))
-    assert {each["target"]: each["name"] for each in planned} == {name_of(a): name_of(b) for a, b in origins.items()}
+    assert {each["target"]: each["name"] for each in planned} == {escaped(a): escaped(b) for a, b in origins.items()}
     assert files(client) == before
     assert lines(fs(*words)) == []
     kept = {path: content for path, content in before.items() if command != "mv" or path not in origins.values()}
@@ -111,7 +115,7 @@ def test_where_files_go(fs, client, command, arguments, origins):
 )
 def test_rm(fs, client, arguments, gone):
     words = ["rm", *shlex.split(arguments)]
-    assert {*lines(fs(*words, "--dry-run"))} == {f"delete {name_of(path)}" for path in gone}
+    assert {*lines(fs(*words, "--dry-run"))} == {f"delete {escaped(path)}" for path in gone}
     assert files(client).keys() == {*TREE}
     assert lines(fs(*words)) == []
     assert files(client).keys() == {*TREE} - gone

@@ -91,11 +91,13 @@ def only(fs: Run, backup: Path) -> Run:
 
 
 def files_of(client: Client) -> dict[str, tuple[bytes, dict[str, str]]]:
-    return {it.text_name: (client.read(it.name).content, {**client.info(it.name).attributes}) for it in client.list()}
+    return {
+        it.name.decode(): (client.read(it.name).content, {**client.info(it.name).attributes}) for it in client.list()
+    }
 
 
 def names_in(client: Client) -> list[str]:
-    return [it.text_name for it in client.list()]
+    return [it.name.decode() for it in client.list()]
 
 
 @pytest.mark.full
@@ -320,7 +322,7 @@ def test_different_files_are_replaced_only_when_asked(only: Run, client: Client)
 @pytest.mark.full
 def test_times_to_live_and_the_flags_of_memcached_come_back(only: Run, client: Client, alone: Address) -> None:
     assert only("cache/").returncode == 0
-    assert [(it.text_name, round(it.expires_in_seconds, -3)) for it in client.list()] == [
+    assert [(it.name.decode(), round(it.expires_in_seconds, -3)) for it in client.list()] == [
         ("cache/flagged", 2000),
         ("cache/session", 1000),
     ]

@@ -8,7 +8,8 @@ import click
 import pytest
 
 from fileserver.cli.common import AddressList
-from fileserver.client import Address, name_of
+from fileserver.client import Address
+from fileserver.model.names import name_of
 from tests.support.cli.folders import client as client  # noqa: PLC0414 - a fixture
 from tests.support.cli.folders import fill, lines, objects
 from tests.support.programs import on_terminal, one_line
@@ -50,9 +51,9 @@ SHOWN = {
 
 def test_a_terminal_shows_paths_that_every_command_finds(fs, client, screen):
     for path in SHOWN:
-        client.write(name_of(f"t/{path}"), path)
+        client.write(f"t/{path}", path)
     assert screen("ls", "t") == [SHOWN[path] for path in sorted(SHOWN)]
-    assert lines(fs("ls", "t")) == [name_of(path) for path in sorted(SHOWN)]
+    assert lines(fs("ls", "t")) == [name_of(path.encode()).decode() for path in sorted(SHOWN)]
     for path, shown in SHOWN.items():
         assert fs("cat", f"t/{shown}").stdout.decode() == path
         for command in ("info",), ("stat",), ("ls",), ("list",), ("du",), ("log", "--name"):

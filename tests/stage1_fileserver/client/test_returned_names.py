@@ -1,11 +1,12 @@
 """A name or path in a result identifies its file, even if it looks like that of another."""
 
+import json
 import pickle
 from pathlib import PurePosixPath
 
 import pytest
 
-from fileserver.client import BadRequestError, ClientError, NoSuchFileError, name_of
+from fileserver.client import ClientError, NoSuchFileError, name_of
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -100,38 +101,24 @@ def test_the_name_in_an_error_finds_its_file(client, path):
         assert client.read(name_of(returned)).text == path
 
 
-def _in_transaction(client, text):
+def test_text_with_an_escape_is_a_path(client):
+    assert client.read("up/a%20b").text == "up/a%20b"
+    assert [each.path for each in client.list("up/", after="up/a%20b")] == ["up/a%2520b"]
+    client.rename("up/100%", "up/x%20y/file")
+    with client.mirror("up/x%20y/") as mirror:
+        assert dict(mirror) == {"up/x%20y/file": b"up/100%"}
+        assert "up/x y/file" not in mirror
     with client.transaction() as changes:
-        changes.delete(text)
+        changes.delete("up/a%20b")
+    assert client.delete_all("up/x%20y/") == 1
+    with client.lock("up/a%20b"):
+        assert client.read("up/a b").text == "up/a b"
+    assert [each.path for each in client.list("up/")] == ["up/a b", "up/a%2520b"]
 
 
-def _look_up(client, find):
-    with client.mirror("up/") as mirror:
-        find(mirror)
-
-
-CALLS = {
-    "read": lambda client, text: client.read(text),
-    "write": lambda client, text: client.write(text, ""),
-    "target": lambda client, text: client.rename("up/100%", text),
-    "prefix": lambda client, text: client.delete_all(f"{text}/"),
-    "after": lambda client, text: client.list("up/", after=text),
-    "transaction": _in_transaction,
-    "lock": lambda client, text: client.lock(text).__enter__(),
-    "mirror": lambda client, text: client.mirror(f"{text}/"),
-    "item": lambda client, text: _look_up(client, lambda mirror: mirror[text]),
-    "default": lambda client, text: _look_up(client, lambda mirror: mirror.get(text)),
-    "in": lambda client, text: _look_up(client, lambda mirror: text in mirror),
-    "permission": lambda client, text: client.users.add("anna", read=[f"{text}/"]),
-    "quota": lambda client, text: client.users.set_quota(f"{text}/", files_max=1),
-}
-
-
-@pytest.mark.parametrize("call", CALLS)
-def test_plain_text_with_an_escape_is_refused(client, call):
-    with pytest.raises(BadRequestError, match=r"PurePosixPath\('up/a%20b/?'\)"):
-        CALLS[call](client, "up/a%20b")
-    assert [file.text for file in client.read_all("up/")] == PATHS
+def test_text_that_was_stored_as_json_finds_its_file(client):
+    stored = json.dumps([each.text_name for each in client.list("up/")])
+    assert [client.read(each).text for each in json.loads(stored)] == PATHS
 
 
 @pytest.mark.parametrize("path", ["up/a%41", "up/50%25", "up/a%2Fb", "up/%0a", "up/é 100%"])
@@ -143,8 +130,6 @@ def test_other_percent_signs_stand_for_themselves(client, path):
 def test_get_never_takes_a_missing_path_for_its_lookalike(client, tmp_path):
     file = client.list("up/")[2]
     client.delete(file.name)
-    for path in file.name, file.path, PurePosixPath("up/a%20b"):
+    for path in file.name, file.path, PurePosixPath("up/a%20b"), "up/a%20b":
         with pytest.raises(NoSuchFileError):
             client.get(path, tmp_path / "copy")
-    with pytest.raises(BadRequestError, match="PurePosixPath"):
-        client.get("up/a%20b", tmp_path / "copy")

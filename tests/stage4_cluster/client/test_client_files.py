@@ -53,7 +53,7 @@ def test_info_and_dir(client, top):
     version = client.write(f"{top}a b", "12345", expires_in_seconds=LONG, attributes=TYPE)
     client.write(f"{top}c/d/e", "")
     file = client.info(f"{top}a b")
-    assert (file.text_name, file.version, file.size_bytes, file.attributes) == (f"{top}a%20b", version, 5, TYPE)
+    assert (file.text_name, file.version, file.size_bytes, file.attributes) == (f"{top}a b", version, 5, TYPE)
     assert 0 < file.expires_in_seconds <= LONG
     assert abs(file.modified - datetime.now(UTC)) < timedelta(hours=1)
     assert [(each.path, each.is_folder) for each in client.dir(top)] == [(f"{top}a b", False), (f"{top}c/", True)]
@@ -176,4 +176,4 @@ def test_the_error_names_the_missing_file(client, top):
     with pytest.raises(NoSuchFileError) as together, client.transaction() as changes:
         changes.delete(f"{top}a b")
     for error in alone.value, together.value, pickle.loads(pickle.dumps(together.value)):
-        assert (error.name, str(error)) == (f"{top}a%20b", f"there is no such file: {top}a%20b")
+        assert (error.name, str(error)) == (f"{top}a b", f"there is no such file: {top}a%20b")

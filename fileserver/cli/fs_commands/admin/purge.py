@@ -75,8 +75,8 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
     try:
         return client.purge(name, version)
     except NoSuchFileError as error:
-        advice = f"see versions {shlex.quote(str(error.name))}"
-        raise NoSuchFileError(f"version {version} of {error.name} isn't kept; {advice}") from None
+        advice = f"see versions {shlex.quote(error.escaped_name)}"
+        raise NoSuchFileError(f"version {version} of {error.escaped_name} isn't kept; {advice}") from None
 
 
 def _purge(client: Client, name: bytes, recursive: bool) -> int | str:

@@ -30,7 +30,7 @@ def info(cluster: ClusterAccess, name: str, as_json: bool) -> None:
         return
     file = described(details.name, details.file, details.fate)
     rows = [
-        ("name", file.text_name),
+        ("name", file.name.decode()),
         ("path", file.path),
         ("version", file.version),
         ("size", f"{file.size_bytes} bytes"),

@@ -19,7 +19,6 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Proposal
 from fileserver.model.errors import Reason
-from fileserver.model.names import path_of
 
 _COPIES: Final = 3
 """How many times its size a body takes while it is parsed and sent on."""
@@ -28,8 +27,8 @@ _COPIES: Final = 3
 class _FailedCondition(Problem):
     """A file doesn't have the version that a step requires."""
 
-    def __init__(self, name: str, version: int) -> None:
-        self._path: Final = _path_of(name)
+    def __init__(self, path: str, version: int) -> None:
+        self._path: Final = path
         self._version: Final = version
         state = f"has version {version}" if version else "doesn't exist"
         super().__init__(HTTPStatus.PRECONDITION_FAILED, f"nothing was changed: {self._path} {state}")
@@ -54,11 +53,7 @@ async def execute(request: Request, upstream: Upstream, size_max: int) -> Respon
         if isinstance(error, DeniedError) or not error.name:
             raise
         problem = problem_for(error)
-        raise Problem(problem.status, f"{_path_of(error.name)}: {problem.detail}", reason=problem.reason) from None
-
-
-def _path_of(name: str) -> str:
-    return path_of(name.encode()).decode()
+        raise Problem(problem.status, f"{error.name}: {problem.detail}", reason=problem.reason) from None
 
 
 async def _receive(request: Request, bytes_max: int) -> bytearray:

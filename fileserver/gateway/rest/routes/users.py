@@ -12,9 +12,8 @@ from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
 from fileserver.client.access.user_listing import list_users
 from fileserver.client.access.users import AsyncUsers, explicit_permissions
-from fileserver.client.arguments import encode_client, encode_prefix
+from fileserver.client.arguments import encode_any_name, encode_client
 from fileserver.client.errors import BadRequestError
-from fileserver.client.results import returned_text
 from fileserver.client.session import status_in
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import bodies
@@ -177,7 +176,7 @@ def _fields(body: bytes) -> tuple[tuple[str, Any], ...]:
 def _prefixes(field: str, value: Any) -> list[bytes]:
     if type(value) is not list or not all(type(each) is str for each in value):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{field} must be a list of prefixes, as in {_EXAMPLE}")
-    return [encode_prefix(returned_text(each)) for each in value]  # Prefixes are names, as in the list of users.
+    return [encode_any_name(each) if each else b"" for each in value]  # They are names, as in the list of users.
 
 
 def _prefix_warnings(permissions: tuple[Permission, ...]) -> list[str]:

@@ -136,10 +136,10 @@ async def write_conditionally(
         try:
             return await write(checks)
         except NoSuchFileError as error:
-            if error.name.encode() == target.marker:
+            if error.escaped_name.encode() == target.marker:
                 await _recreate_marker(call)
         except VersionError as error:
-            if conditions == _ONLY_IF_NEW and error.name.encode() == target.name:
+            if conditions == _ONLY_IF_NEW and error.escaped_name.encode() == target.name:
                 raise failed("If-None-Match") from None
     raise AssertionError("the last attempt raises an error")
 

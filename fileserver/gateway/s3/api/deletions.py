@@ -380,7 +380,7 @@ async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
             try:
                 return expect(int, await call.commit(*commands, has_files))
             except NoSuchFileError as error:
-                if error.name.encode() != marker:
+                if error.escaped_name.encode() != marker:
                     raise
             with suppress(*_NO_MARKER):
                 marker_version = await call.commit(*commands, CheckPrefix(marker, has_files=False), create)
