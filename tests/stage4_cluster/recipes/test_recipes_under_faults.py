@@ -105,7 +105,7 @@ def test_servers_are_paused_and_then_all_killed(tmp_path):
         (["singleton"], "transaction(lock=term)", "transaction()", "a deposed leader wrote"),
         (["fencing"], "transaction(lock=held) as changes", "transaction() as changes", "a former holder overwrote"),
         (["semaphore"], "range(slots)", "range(slots + 1)", "admitted too many"),
-        (["queue", "producer"], 'commit.write(name_of(f"res', 'client.write(name_of(f"res', "recorded twice"),
+        (["queue", "producer"], 'commit.write(f"res', 'client.write(f"res', "recorded twice"),
         (["limiter"], "<= limit", "<= limit + 1", "exceeded the limit"),
         (["counter"], '{event_id}"), 0', '{secrets.token_hex()}"), 0', "wasn't counted once"),
     ],

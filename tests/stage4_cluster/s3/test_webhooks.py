@@ -352,13 +352,13 @@ def test_the_receiver_of_the_guide_ignores_a_repeated_event(cluster, client, sta
         with notifying(state, cluster.servers, "b/", f"http://127.0.0.1:{port}/"):
             earlier = state.read_text()
             client.write("b/a b", b"")
-            assert example.stdout.readline() == f"{CREATED} b/a%20b\n"
+            assert example.stdout.readline() == f"{CREATED} b/a b\n"
             client.write(PurePosixPath("b/a%20b"), b"")
-            assert example.stdout.readline() == f"{CREATED} b/a%2520b\n"
+            assert example.stdout.readline() == f"{CREATED} b/a%20b\n"
             client.write("b/c//d", b"")
             assert example.stdout.readline() == f"{CREATED} b/c//d\n"
         state.write_text(earlier)
         with notifying(state, cluster.servers, "b/", f"http://127.0.0.1:{port}/"):
             client.delete("b/a b")
-            assert example.stdout.readline() == f"{REMOVED} b/a%20b\n"
+            assert example.stdout.readline() == f"{REMOVED} b/a b\n"
         example.terminate()
