@@ -49,13 +49,13 @@ async def sleep(pause_us):
 
 
 @pytest.fixture
-async def server(nursery, autojump_clock):
+async def server(nursery):
     own = Server()
     nursery.start_soon(own.backend.net_trimmer(sleep).run)
     return own
 
 
-async def test_a_version_stays_for_seven_days(server):
+async def test_a_version_stays_for_seven_days(server, autojump_clock):
     server.delete_files(600)
     await server.wait(7 * DAY_US - 60 * SECOND_US)
     assert server.store.net.rows.versions == 600
@@ -64,7 +64,7 @@ async def test_a_version_stays_for_seven_days(server):
     assert server.backend.status()["safety_net"]["versions"] == 0
 
 
-async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_undo(server):
+async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_undo(server, autojump_clock):
     server.delete_files(600)
     size_bytes = server.memory_bytes
     planned(server.store, 601)
@@ -84,7 +84,7 @@ async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_un
     assert server.memory_bytes == 0
 
 
-async def test_the_net_pauses_while_nothing_is_spare(server):
+async def test_the_net_pauses_while_nothing_is_spare(server, autojump_clock):
     server.leave_spare(0)
     await server.wait()
     server.delete_files(600)
