@@ -33,7 +33,6 @@ from fileserver.client.session import run
 from fileserver.client.streaming.local_file import FileWriter
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
@@ -94,19 +93,6 @@ class FileClient(ProgramGroup):
             rows = [(name.ljust(width), short_help(name, summary, limit)) for name, summary in summaries.items()]
             with formatter.section(title):
                 formatter.write_dl(rows)
-
-    def invoke(self, ctx: click.Context) -> Any:
-        """Run a command, or name the one that does the job of a guessed one; see click."""
-        try:
-            return super().invoke(ctx)
-        except click.NoSuchCommand as error:
-            from fileserver.cli.fs_commands.guesses import HINTS  # noqa: PLC0415 - keeps the start fast
-
-            group = [ctx.invoked_subcommand] if ctx.invoked_subcommand else []
-            hint = HINTS.get((*group, error.command_name))
-            if hint is None:
-                raise
-            raise click.UsageError(f"{error.message} {advice_as_typed(hint)}", error.ctx) from None
 
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click.

@@ -76,13 +76,6 @@ class AsyncClient(Operations):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
-
-        def __getattr__(self, name: str) -> object:
-            from fileserver.client.guesses.methods import missing_attribute  # noqa: PLC0415 - few calls need it
-
-            raise missing_attribute(self, name)
-
     def __reduce__(self) -> tuple[object, ...]:
         """Let other processes have a client like this one, with connections of its own."""
         return partial(type(self), **self._current_options()._asdict()), ()

@@ -167,10 +167,6 @@ def test_errors_name_the_right_call(client):
         client.update("a", function)
     with pytest.raises(FileNotFoundError, match=r"write\(name, content\)"):
         client.put("no-such-key", "value")
-    for guess, call in {"set": "write", "incr": "increment", "expire": "touch", "get_children": "dir"}.items():
-        with pytest.raises(AttributeError, match=f"use {call}"):
-            getattr(client, guess)
-    assert not hasattr(client, "anything")
 
 
 def test_the_path_of_a_file_is_not_watched_as_a_folder(client):
