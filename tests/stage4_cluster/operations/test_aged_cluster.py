@@ -260,7 +260,9 @@ async def test_managing_a_user_over_https(aged: AgedCluster, server: int) -> Non
     assert over_https(aged, server, "DELETE /users/app").status == 204
     shop = next(each for each in over_https(aged, server, "GET /buckets").json["settings"] if each["prefix"] == "shop/")
     assert shop["versioned"]
-    assert "the retention rule for shop/ (30 days)" in aged.run(server, "fs --user root mv -n shop/ store/").stderr
+    assert (
+        "the retention rule for shop/ (30 days)" in aged.run(server, "fs --user root mv --dry-run shop/ store/").stderr
+    )
 
 
 @each_server

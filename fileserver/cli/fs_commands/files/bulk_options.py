@@ -13,7 +13,9 @@ TARGET: Final = click.argument("target", shell_complete=complete_name)
 RECURSIVE_HELP: Final = "Include folders and their contents."
 REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)
 """Accepted for those who type it. Targets are always replaced."""
-DRY_RUN: Final = click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done.")
+DRY_RUN_HELP: Final = "Only list what would be done."
+DRY_RUN: Final = click.option("--dry-run", is_flag=True, help=DRY_RUN_HELP)
+"""For ``cp`` and ``mv``. It has no ``-n``, which other tools take for "don't overwrite"."""
 JSON_LINES: Final = click.option(
     "--json", "as_json", is_flag=True, help="List what is done as JSON, one file per line."
 )

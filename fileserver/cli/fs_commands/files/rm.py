@@ -9,7 +9,7 @@ import click
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.bulk_job import BulkJob
-from fileserver.cli.fs_commands.files.bulk_options import DRY_RUN, JSON_LINES, RECURSIVE_HELP
+from fileserver.cli.fs_commands.files.bulk_options import DRY_RUN_HELP, JSON_LINES, RECURSIVE_HELP
 from fileserver.cli.fs_commands.files.selection import finders_for
 from fileserver.model.s3.buckets import is_bucket
 
@@ -18,7 +18,7 @@ from fileserver.model.s3.buckets import is_bucket
 @click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
 @click.option("-r", "-R", "--recursive", is_flag=True, help=RECURSIVE_HELP)
 @click.option("-f", "--force", is_flag=True, help="Ignore names that don't exist.")
-@DRY_RUN
+@click.option("-n", "--dry-run", is_flag=True, help=DRY_RUN_HELP)
 @JSON_LINES
 @click.pass_obj
 def rm(
