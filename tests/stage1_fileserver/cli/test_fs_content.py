@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -39,7 +40,31 @@ def test_typed_content_needs_no_line_end(fs: Run, alone: Address) -> None:
     assert fs("read", "in/x").stdout == b"two\nlines"
 
 
-@CHANGES
+def test_appending_nothing_changes_nothing(fs: Run) -> None:
+    version = fs("write", "in/x", "precious").stdout
+    done = fs("append", "in/x")
+    assert (done.returncode, done.stdout, done.stderr) == (0, version, b"")
+    assert (fs("append", "in/none").returncode, fs("stat", "in/none").returncode) == (0, 1)
+
+
+def test_only_a_regular_file_may_be_empty(fs: Run, alone: Address, tmp_path: Path) -> None:
+    fs("write", "in/x", "precious")
+    assert fs("write", "in/x", "--file", os.devnull).returncode == 2
+    assert fs("read", "in/x").stdout == b"precious"
+    (tmp_path / "empty").touch()
+    assert (
+        redirected(f"<{tmp_path}/empty", "fileserver.cli.fs", "--servers", str(alone), "write", "in/x").returncode == 0
+    )
+    assert fs("read", "in/x").stdout == b""
+
+
+def test_text_that_names_a_local_file_of_the_same_type_is_refused(fs: Run, tmp_path: Path) -> None:
+    (tmp_path / "dump.sql").write_text("the database")
+    assert fs("write", "in/monday.sql", tmp_path / "dump.sql").returncode == 2
+    assert fs("stat", "in/monday.sql").returncode == 1
+
+
+@pytest.mark.parametrize("change", [["write", "in/x"], ["cas", "in/x", "{version}"]])
 def test_a_file_is_not_emptied_by_accident(fs: Run, alone: Address, change: list[str]) -> None:
     version = fs("write", "in/x", "precious").stdout.decode().strip()
     command = [each.format(version=version) for each in change]

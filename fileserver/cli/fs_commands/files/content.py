@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from functools import wraps
 from io import BytesIO
-from pathlib import Path
+from pathlib import Path, PurePath, PurePosixPath
 from typing import Any, BinaryIO, Final
 
 import click
@@ -31,21 +31,26 @@ _has_control_character: Final = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x9f]").sea
 """Any except white space."""
 
 
-def takes_content(command: Callable[..., None]) -> Callable[..., None]:
+def takes_content(command: Callable[..., None], *, replaces: bool = True) -> Callable[..., None]:
     """Add the argument CONTENT and its options to a command, which gets ``content`` as bytes or as a file."""
 
     @click.argument("content", required=False)
     @click.option("--file", type=PathOption(path_type=Path), help="Read the content from this file.")
-    @click.option("--empty", is_flag=True, help="Allow empty input, which is otherwise rejected.")
+    @click.option("--empty", is_flag=True, hidden=not replaces, help="Allow empty input from a pipe or a device.")
     @wraps(command)
     def with_content(*arguments: Any, content: str | None, file: Path | None, empty: bool, **options: Any) -> None:
         with ExitStack() as files:
-            if file is None:
-                found = _read_input(empty) if content in (None, _STANDARD_INPUT) else _encode(content, options["name"])
-            elif content is not None:
+            if file is not None and content is not None:
                 raise click.UsageError("CONTENT and --file can't be combined")
+            found: bytes | Readable
+            if content is not None and content != _STANDARD_INPUT:
+                found = _encode(content, options["name"])
+            elif file is not None and str(file) != _STANDARD_INPUT:
+                found = _read_file(file, files, may_be_empty=empty or not replaces)
+            elif empty and (sys.stdin is None or is_terminal(sys.stdin)):
+                found = b""
             else:
-                found = _read_input(empty) if str(file) == _STANDARD_INPUT else _read_file(file, files)
+                found = _read_input(may_be_empty=empty or not replaces)
             command(*arguments, content=found, **options)
 
     return with_content
@@ -54,34 +59,31 @@ def takes_content(command: Callable[..., None]) -> Callable[..., None]:
 def _encode(content: str, name: str) -> bytes:
     if os.path.isfile(content):
         quoted = shlex.quote(content)
-        if os.path.basename(content) == name.rpartition("/")[2]:
+        local = PurePath(content)
+        remote = PurePosixPath(name)
+        if local.name == remote.name or (local.suffix and local.suffix == remote.suffix):
             fail(f"{quoted} is a local file: store it with --file {quoted}, or pass the text on standard input")
         warn(f'storing the text "{content}"; to store the file of that name, use --file {quoted}')
     return os.fsencode(content)
 
 
-def _read_file(path: Path, files: ExitStack) -> bytes | Readable:
+def _read_file(path: Path, files: ExitStack, *, may_be_empty: bool) -> bytes | Readable:
     try:
-        return _Input(files.enter_context(path.open("rb")), str(path)).content()
+        source = _Input(files.enter_context(path.open("rb")), str(path))
     except OSError as error:
         status = Exit.NO_SUCH_FILE if isinstance(error, FileNotFoundError) else Exit.UNUSABLE
         fail(f"{path}: {error.strerror}", status)
+    return source.checked(source.content(), may_be_empty=may_be_empty)
 
 
-def _read_input(may_be_empty: bool) -> bytes | Readable:
-    """Read standard input. It is often empty by accident, and an existing file would lose its content."""
+def _read_input(*, may_be_empty: bool) -> bytes | Readable:
     is_typed = is_terminal(sys.stdin)
-    if may_be_empty and (is_typed or sys.stdin is None):
-        return b""
     if sys.stdin is None:
         fail("standard input is closed, and no CONTENT is given")
     if is_typed:
         click.echo(f"Type the content, then press {END_OF_INPUT}.", err=True)
     source = _Input(sys.stdin.buffer, "standard input")
-    content = source.typed() if is_typed else source.content()
-    if content == b"" and not may_be_empty:
-        fail("standard input is empty, so nothing was changed: use --empty if that is what you want")
-    return content
+    return source.checked(source.typed() if is_typed else source.content(), may_be_empty=may_be_empty)
 
 
 def from_pieces(pieces: Iterator[bytes]) -> bytes | Readable:
@@ -123,11 +125,23 @@ class _Input:
 
     def content(self) -> bytes | Readable:
         """Return the content, or something that reads it."""
+        size_bytes = self._regular_size()
+        if size_bytes is not None and size_bytes - self.tell() > _READ_BYTES:
+            return self
+        return from_pieces(self._pieces())
+
+    def checked(self, content: bytes | Readable, *, may_be_empty: bool) -> bytes | Readable:
+        """Return what was read. A pipe is empty if its writer has failed, and a file would then lose its content."""
+        if content == b"" and not may_be_empty and self._regular_size() != 0:
+            fail(f"{self._name} is empty, so nothing was changed: use --empty if that is what you want")
+        return content
+
+    def _regular_size(self) -> int | None:
         with suppress(OSError):
             status = os.fstat(self._file.fileno())
-            if stat.S_ISREG(status.st_mode) and status.st_size - self.tell() > _READ_BYTES:
-                return self
-        return from_pieces(self._pieces())
+            if stat.S_ISREG(status.st_mode):
+                return status.st_size
+        return None
 
     def typed(self) -> bytes:
         """Return what is typed. In the middle of a line, ^D only ends a read."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import wraps
+from contextlib import suppress
+from functools import partial, wraps
 from typing import Any, Final
 
 import click
@@ -17,6 +18,7 @@ from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.spelling import exact_name, find_name
 from fileserver.cli.units import WholeDuration
+from fileserver.client import NoSuchFileError
 from fileserver.client.streaming.local_file import Readable
 
 KEEP_EXPIRY: Final = click.option(
@@ -96,7 +98,7 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
 
 @click.command(cls=FileCommand)
 @NAME_ARGUMENT
-@takes_content
+@partial(takes_content, replaces=False)
 @click.option(
     "--expires",
     type=WholeDuration(min=0),
@@ -105,9 +107,14 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
 )
 @click.pass_obj
 def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int | None) -> None:
-    """Append to a file, or create it, and print its version."""
+    """Append to a file, or create it, and print its version. Appending nothing changes nothing."""
     with cluster.connected() as client:
-        print(client.append(exact_name(client, name), content, expires_in_seconds=expires))
+        encoded = exact_name(client, name)
+        if content == b"" and expires is None:
+            with suppress(NoSuchFileError):
+                print(client.stat(encoded).version)
+            return
+        print(client.append(encoded, content, expires_in_seconds=expires))
         warn_of_odd_name(client, name)
 
 
