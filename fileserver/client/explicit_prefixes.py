@@ -30,10 +30,12 @@ def explicit_prefix(typed: bytes, stored: Container[bytes] = ()) -> bytes:
         return typed
     if typed == _STAR:
         raise BadRequestError("'*' alone isn't a prefix: name a folder, or use '' where all files are allowed")
+    if _STAR in typed and not typed.endswith(_STAR):
+        raise BadRequestError(f"{quoted(typed)} isn't a prefix, because only a final * is a wildcard: name a folder")
     if not typed.endswith(_STAR):
         raise BadRequestError(
-            f"the prefix {_quoted(typed)} is ambiguous: use {_quoted(typed + b'/')} for the folder, "
-            f"or {_quoted(typed + _STAR)} for every path that begins with it"
+            f"the prefix {quoted(typed)} is ambiguous: use {quoted(typed + b'/')} for the folder, "
+            f"or {quoted(typed + _STAR)} for every path that begins with it"
         )
     return typed.removesuffix(_STAR)
 
@@ -51,10 +53,10 @@ def starred(prefix: bytes) -> bytes:
 def refuse_starred_target(source: bytes, target: bytes) -> None:
     """Raise BadRequestError if the replacement for a prefix repeats its star, which would end up in every path."""
     if source.endswith(_STAR) and target.endswith(_STAR):
-        raise BadRequestError(f"only the source takes a star: use {_quoted(target.rstrip(_STAR))} as the target")
+        raise BadRequestError(f"only the source takes a star: use {quoted(target.rstrip(_STAR))} as the target")
 
 
-def _quoted(prefix: bytes) -> str:
+def quoted(prefix: bytes) -> str:
     """Quote a prefix for the shell, even where `shlex.quote` wouldn't."""
     text = text_of(prefix).replace("%20", " ").replace("'", "'\\''")
     return f"'{text}'"

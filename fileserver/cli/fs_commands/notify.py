@@ -142,7 +142,7 @@ def _is_id(to: str) -> bool:
 
 def _checked_prefix(prefix: str, *, may_be_short: bool) -> Name:
     with explained_errors():
-        name = encode_prefix(os.fsencode(prefix))
+        name = encode_prefix(os.fsencode(prefix.removesuffix("*")))
     if name.startswith(b"s3://") or (bucket_of(name) in (b"", b"/") and not may_be_short):
         raise click.UsageError("PREFIX has to begin with a bucket and its slash, such as photos/ or photos/new/")
     return name

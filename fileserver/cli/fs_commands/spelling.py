@@ -15,10 +15,13 @@ from fileserver.cli.common import fail
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.arguments import encode_any_name, encode_name
+from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import is_too_long, name_of, path_of
 
 _Lookup: TypeAlias = Callable[[Client, bytes], bool]
 
+_STAR: Final = b"*"
+_S3_SCHEME: Final = b"s3://"
 _SPACE: Final = re.compile(r"(?<=.)%(?:20|C2%A0|E1%9A%80|E2%80%(?:8[0-9A]|AF)|E2%81%9F|E3%80%80)(?=.)")
 """The escape of a space of any width. At either end of a name, a space couldn't be seen."""
 _INVISIBLE: Final = re.compile(r"\\(?:x([0-9a-f]{2})|u([0-9a-f]{4})|U(000[0-9a-f]{5}))")
@@ -65,7 +68,35 @@ def find_name(client: Client, argument: str, *, changes: bool = False, exists: _
             meant = encode_any_name(unescaped)
             if exists(client, meant):
                 return meant
+    _refuse_other_spelling(client, name, exists)
     return name
+
+
+def find_prefix(client: Client, argument: str) -> bytes:
+    """Return the prefix of the files that a command reads. A final star is a wildcard. Raises ClientError."""
+    stem = argument.removesuffix("*")
+    prefix = find_name(client, stem) if stem else b""
+    if _STAR in prefix and not client.list(prefix, limit=1):
+        _refuse_other_spelling(client, prefix.partition(_STAR)[0] + _STAR, exists_now)
+    return prefix
+
+
+def _refuse_other_spelling(client: Client, name: bytes, exists: _Lookup) -> None:
+    """End the program if a pattern or an S3 URL names no file, but was evidently meant to.
+
+    Some commands would otherwise succeed without doing anything, such as ``rm -f`` and ``undo``.
+    """
+    meant = name.removeprefix(_S3_SCHEME)
+    stem = meant.rstrip(_STAR)
+    if stem == name or exists(client, name):
+        return
+    with suppress(DeniedError):
+        has_matches = stem != meant and bool(client.list(stem, limit=1))
+        if not has_matches and not (stem and exists(client, stem)):
+            return
+        why = "a * is no wildcard here" if stem != meant else "a bucket is a top-level folder"
+        advice = f"use {_quoted(stem)}" if stem and exists(client, stem) else "name each file, or a folder"
+        fail(shown(f"there is no such file: {name.decode()}, because {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
 
 
 def exact_name(client: Client, argument: str) -> bytes:

@@ -14,11 +14,12 @@ from contextlib import suppress
 import attrs
 
 from fileserver.client.access.chosen_secrets import check_secret
+from fileserver.client.access.prefix_mistakes import is_ordinary, new_prefix
 from fileserver.client.arguments import AnyName, encode_client, encode_prefix, whole_number
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError, DeniedError
-from fileserver.client.explicit_prefixes import explicit_prefix, is_plain_prefix, prefix_to_remove
+from fileserver.client.explicit_prefixes import prefix_to_remove
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers
@@ -196,8 +197,8 @@ class AsyncUsers:
         """Replace both limits for the files with a prefix. A limit that is 0 or omitted is removed."""
         limits = whole_number("bytes_max", bytes_max), whole_number("files_max", files_max)
         typed = encode_prefix(prefix)
-        stored = () if is_plain_prefix(typed) else [each.prefix for each in await self.quotas()]
-        encoded = explicit_prefix(typed, stored) if any(limits) else prefix_to_remove(typed, stored)
+        stored = () if is_ordinary(typed) else [each.prefix for each in await self.quotas()]
+        encoded = await new_prefix(self._session, typed, stored) if any(limits) else prefix_to_remove(typed, stored)
         await self._session.call(Proposal((SetQuota(encoded, *limits),)))
 
 
@@ -341,11 +342,11 @@ def requested_permissions(*levels: Prefixes, backup: bool, backup_keys: bool) ->
 async def explicit_permissions(session: AnySession, name: str, typed: Sequence[Permission]) -> tuple[Permission, ...]:
     """Return a user's new permissions as they will be stored. Raises BadRequestError if a prefix is unclear."""
     stored: set[bytes] = set()
-    if not all(is_plain_prefix(prefix) for _, prefix in typed):
+    if not all(is_ordinary(prefix) for _, prefix in typed):
         encoded = encode_client(name)
         listed = expect(answers.Users, await session.call(ListUsers(is_complete=True))).users
         stored = {prefix for user in listed if user.name == encoded for _, prefix in user.permissions}
-    return tuple(dict.fromkeys((level, explicit_prefix(prefix, stored)) for level, prefix in typed))
+    return tuple(dict.fromkeys([(level, await new_prefix(session, prefix, stored)) for level, prefix in typed]))
 
 
 def token_setting(token: str, salt: bytes | None = None) -> bytes:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from fileserver.client.access.prefix_mistakes import is_ordinary, new_prefix
 from fileserver.client.errors import BadRequestError, DataLossError, DeniedError, NoSuchFileError
-from fileserver.client.explicit_prefixes import explicit_prefix, is_plain_prefix, prefix_to_remove, starred
+from fileserver.client.explicit_prefixes import prefix_to_remove, starred
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect, rule_set_in
 from fileserver.model.answers import Removals
@@ -27,11 +28,11 @@ async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:
 
 async def rule_prefix(session: AnySession, typed: Name, *, ends_rule: bool = False) -> Name:
     """Return the prefix of the rule that a user means. Raises BadRequestError if that is unclear."""
-    if is_plain_prefix(typed):
+    if is_ordinary(typed):
         return typed
     rules = (await list_rules(session, typed)).rules
     stored = {prefix for rule in rules for prefix in (rule.prefix, *rule.protection.unlocked)}
-    return prefix_to_remove(typed, stored) if ends_rule else explicit_prefix(typed, stored)
+    return prefix_to_remove(typed, stored) if ends_rule else await new_prefix(session, typed, stored)
 
 
 async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = False) -> Removals:

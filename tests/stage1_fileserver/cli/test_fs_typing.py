@@ -67,7 +67,7 @@ def test_a_terminal_shows_paths_that_every_command_finds(fs, client, screen):
 def test_other_commands_show_paths_too(screen):
     assert screen("list", "g h")[-1].endswith("  g h")
     assert screen("log", "--name", "g h")[-1].endswith("  g h")
-    assert screen("mv", "-n", "g h", "n") == ["move 'g h' n"]
+    assert screen("mv", "--dry-run", "g h", "n") == ["move 'g h' n"]
 
 
 @pytest.mark.parametrize(
@@ -272,10 +272,9 @@ def test_sizes(fs, client, typed, size):
     fs("quota", "q/", "--none")
 
 
-def test_a_star_within_a_prefix_gets_a_warning(fs):
-    token = fs(*shlex.split("users add anna --admin '' --write 'shop*' --read 'a/*/b/' --read log- --read b/"))
-    (warning,) = [line for line in token.stderr.decode().splitlines() if line.startswith("warning: ")]
-    assert "a/*/b/ the * is no wildcard" in warning
+def test_a_star_within_a_prefix_is_refused(fs):
+    assert "only one final * is a wildcard" in one_line(fs(*shlex.split("users add anna --admin '' --read 'a/*/b/'")))
+    token = fs(*shlex.split("users add anna --admin '' --write 'shop*' --read log- --read b/"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUINTET_TOKEN", token.stdout.decode())
         removed = fs("--user", "anna", "users", "remove", "--all")
@@ -308,10 +307,12 @@ def test_other_colons_are_ordinary(fs, client):
 
 
 @pytest.mark.parametrize("command", ["write ./y", "append s3://y", "cas /y 0"])
-def test_writing_to_a_local_looking_name_succeeds_with_a_warning(fs, client, command):
+def test_only_people_are_warned_of_writing_to_a_local_looking_name(fs, client, messages, command):
+    name = command.split()[1]
     done = fs(*command.split(), "text")
-    assert (done.returncode, int(done.stdout)) == (0, client.stat(command.split()[1]).version)
-    assert re.fullmatch(rb"warning: .*did you mean y\?\n", done.stderr)
+    assert (done.returncode, int(done.stdout), done.stderr) == (0, client.stat(name).version, b"")
+    client.delete(name)
+    assert re.search(r"warning: .*did you mean y\?", messages(*command.split(), "text"))
 
 
 @pytest.mark.usefixtures("client")

@@ -125,7 +125,7 @@ def test_a_rename_is_marked_and_scripts_still_see_a_write_and_a_delete(cluster):
 
 def test_a_mistyped_folder_is_refused(cluster):
     fs(cluster, "write", "typed/a", "x")
-    for path in "typed", "/typed/", "s3://typed":
+    for path in "typed", "/typed/":
         result = fs(cluster, "log", path)
         assert (result.returncode, b"did you mean 'typed/'?" in result.stderr) == (2, True)
 

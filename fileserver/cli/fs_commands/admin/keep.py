@@ -11,7 +11,7 @@ import click
 
 from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.admin.keep_net import set_net_days, show_net
-from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, warn_of_odd_prefix
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
 from fileserver.cli.fs_commands.admin.rule_changes import (
     confirm_change,
     confirm_unlock,
@@ -134,8 +134,6 @@ def keep(
                 print_preview(client, change, locks=locks, as_json=as_json)
             else:
                 _apply(client, change, locks=locks, yes=yes, as_json=as_json)
-        if not is_off:
-            warn_of_odd_prefix("the rule for", prefix)
 
 
 def _unlock(client: Client, typed: bytes, *, yes: bool, as_json: bool) -> None:

@@ -8,7 +8,7 @@ import sys
 import attrs
 import click
 
-from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, warn_of_odd_prefix
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -58,8 +58,6 @@ def quota(
             return
         refuse_ambiguous_prefixes(client, prefix)
         changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
-    if not is_none:
-        warn_of_odd_prefix("the quota for", prefix)
     if as_json:
         print_json(changed=changed)
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 
 from fileserver.cli.common import PathOption, PlainNumber, fail, warn
-from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, visible_name, warn_of_odd_prefix
+from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, visible_name
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess, secret_of
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -93,9 +93,6 @@ def _permissions(command: Callable[..., None]) -> Any:
         cluster: ClusterAccess = click.get_current_context().obj
         cluster.refuse_ambiguous(*given["read"], *given["write"], *given["admin"])
         command(*arguments, permissions=permissions, **others)
-        for level, prefixes in given.items():
-            for prefix in prefixes:
-                warn_of_odd_prefix(f"--{level}", prefix)
 
     return with_permissions
 

@@ -58,7 +58,7 @@ from raftnode.network.tls.files import TlsFiles
 @click.option(
     "--delete",
     is_flag=True,
-    help="Delete files that exist only on the target. PREFIX must be empty, or end in one of / - _ . : *",
+    help="Delete files that exist only on the target.",
 )
 @click.option("--check", is_flag=True, help="Only list the differences, and exit with 1 if there are any.")
 @click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
@@ -85,7 +85,7 @@ def copy(
     Files on the target are overwritten if they differ, and its extra files are kept. The copies get new versions, and
     expire when the originals do. They keep their attributes, and record the original's date in the mtime attribute.
     They show one instant of the source, or else the exit status is 5. Users, quotas, retention rules, kept versions and
-    bucket settings aren't copied.
+    bucket settings aren't copied. PREFIX must be empty, or end in one of / - _ . : *
 
     It asks before it discards changes that other clients made on the target, deletes files that never came from this
     source, or empties the target. A script needs --yes for that.
@@ -110,8 +110,8 @@ def copy(
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
     tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
     cluster.refuse_ambiguous(prefix)
-    if delete:
-        prefix = _mirrored_prefix(prefix, installs=service)
+    is_only_reading = check and not delete
+    prefix = prefix.removesuffix("*") if is_only_reading else _copied_prefix(prefix, installs=service)
     if service:
         _install(cluster, targets, tls, prefix, follows=follow, as_json=as_json)
         return
@@ -129,7 +129,7 @@ def copy(
         pair = Pair(source.session, target.session, encode_prefix(os.fsencode(prefix)), deletes=delete)
         try:
             if run(is_source_missing(pair, mirrors=delete or check)):
-                missing = f"no file's name begins with {prefix}; give it as ls shows it, without a wildcard"
+                missing = f"no file's name begins with {prefix}; give it as ls shows it"
                 if not follow:
                     fail(missing, Exit.FAILED)
                 warn(f"waiting for files: {missing}")
@@ -144,8 +144,8 @@ def copy(
             fail(str(error))
 
 
-def _mirrored_prefix(typed: str, *, installs: bool) -> str:
-    """Return the prefix for ``--delete``, without its star. An installed job's prefix means just what it says."""
+def _copied_prefix(typed: str, *, installs: bool) -> str:
+    """Return the prefix without its star. An installed job's prefix means just what it says."""
     encoded = os.fsencode(typed)
     if is_plain_prefix(encoded):
         return typed

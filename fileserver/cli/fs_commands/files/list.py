@@ -12,7 +12,7 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import pages_of, print_as_json
 from fileserver.cli.fs_commands.json_output import JSON
-from fileserver.cli.fs_commands.spelling import find_name, shown
+from fileserver.cli.fs_commands.spelling import find_prefix, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client.session import run
 from fileserver.model.answers import FilePage
@@ -32,8 +32,7 @@ def list_files(cluster: ClusterAccess, prefix: str, as_json: bool) -> None:
     columns have headings and the name comes last.
     """
     with cluster.connected() as client:
-        found = find_name(client, prefix) if prefix else b""
-        query = ListFiles(found, with_details=as_json, with_fates=as_json)
+        query = ListFiles(find_prefix(client, prefix), with_details=as_json, with_fates=as_json)
         with run(client.session.download(query)) as download:
             _print_pages(pages_of(download), as_json)
 

@@ -19,7 +19,7 @@ from fileserver.cli.fs_commands.files.targets import plain_path
 from fileserver.cli.fs_commands.instants import WHEN
 from fileserver.cli.fs_commands.json_output import JSON, print_object
 from fileserver.cli.fs_commands.past_names import find_past_name
-from fileserver.cli.fs_commands.spelling import find_name, shown
+from fileserver.cli.fs_commands.spelling import find_prefix, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Change, Client, ClientError, Watch
 from fileserver.client.arguments import encode_prefix
@@ -124,12 +124,12 @@ def _query_for(client: Client, path: str | None, prefix: str | None, period: Mis
     if path is not None:
         return replace(query, name=find_past_name(client, path) if path else b"")
     first = period.since if isinstance(period.since, int) else 0
-    return replace(query, name=find_name(client, prefix) if prefix else b"", first=first, is_unfiltered=True)
+    return replace(query, name=find_prefix(client, prefix or ""), first=first, is_unfiltered=True)
 
 
 def _refuse_mistyped(client: Client, path: str, query: ListChanges) -> None:
-    """Fail if a path such as photos, /photos/ or s3://photos/* has found nothing, but photos/ would have."""
-    plain = plain_path(path.removeprefix("s3://").removesuffix("*"))
+    """Fail if a path such as photos or /photos/ has found nothing, but photos/ would have."""
+    plain = plain_path(path)
     for meant in dict.fromkeys((plain, plain.removesuffix("/") + "/")):
         with suppress(ClientError):
             other = replace(query, name=encode_prefix(os.fsencode(meant)))

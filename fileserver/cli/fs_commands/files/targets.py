@@ -87,16 +87,17 @@ def refuse_remote_target(target: str) -> None:
 
 
 def warn_of_odd_name(client: Client, argument: str) -> None:
-    """Warn if the file that was just written looks like a local path, or has made a file and a folder share a name.
+    """Warn a person if the file just written looks like a local path, or has made a file and a folder share a name.
 
-    ``write``, ``cas`` and ``append`` accept any name, since scripts depend on that. Finding a clash takes requests, so
-    it is done only for people.
+    ``write``, ``cas`` and ``append`` accept any name, since scripts depend on that, and cron would mail each warning.
     """
+    if not is_terminal(sys.stderr):
+        return
     if _odd_folder(argument) or _has_local_separator(argument):
         plain = plain_path(argument)
         advice = f"; did you mean {plain}?" if plain else ""
         warn(f"warning: the name {argument} was stored as typed, but it {why_odd(argument)}{advice}")
-    elif is_terminal(sys.stderr) and (clash := _clash(client, encode_name(os.fsencode(argument)))):
+    elif clash := _clash(client, encode_name(os.fsencode(argument))):
         warn(f"warning: {shown(clash.decode(), sys.stderr)} is both a file and a folder, so get can't download both")
 
 

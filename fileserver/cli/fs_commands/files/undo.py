@@ -277,8 +277,8 @@ def _print_json(plan: UndoPlan, count: int) -> None:
 
 
 def _refuse_mistyped(client: Client, path: str, mistake: Mistake, plan: UndoPlan) -> None:
-    """Fail if a path such as /photos/ or s3://photos/* has found nothing, but photos/ would have."""
-    meant = plain_path(path.removeprefix("s3://").removesuffix("*"))
+    """Fail if a path such as /photos/ has found nothing, but photos/ would have."""
+    meant = plain_path(path)
     if plan.authors_in_period or meant == path:
         return
     with suppress(ClientError):

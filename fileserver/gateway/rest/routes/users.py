@@ -8,7 +8,6 @@ from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
 from fileserver.client.access.user_listing import list_users
 from fileserver.client.access.users import AsyncUsers, explicit_permissions
@@ -54,7 +53,7 @@ async def put(request: Request, upstream: Upstream) -> Response:
     must_exist = _must_exist(request)
     permissions = await explicit_permissions(upstream, name, await _receive_permissions(request))
     plan = await _set_permissions(upstream, name, permissions, must_exist)
-    warnings = [*plan.warnings, *_prefix_warnings(permissions)]
+    warnings = [*plan.warnings]
     if plan.adds_first_user:
         warnings.append(_STILL_OPEN)
     token = {"token": plan.new_token} if plan.new_token else {}
@@ -177,8 +176,3 @@ def _prefixes(field: str, value: Any) -> list[bytes]:
     if type(value) is not list or not all(type(each) is str for each in value):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{field} must be a list of prefixes, as in {_EXAMPLE}")
     return [encode_any_name(each) if each else b"" for each in value]  # They are names, as in the list of users.
-
-
-def _prefix_warnings(permissions: tuple[Permission, ...]) -> list[str]:
-    warnings = (prefix_warning(level.decode(), prefix.decode()) for level, prefix in permissions)
-    return [*filter(None, warnings)]
