@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError
 from fileserver.client.transfer.get import Get
 from fileserver.client.transfer.losses import ClusterReplacedError
-from fileserver.client.transfer.origin import confirm_origin, remember_origin
+from fileserver.client.transfer.origin import run_with_origin
 from fileserver.client.transfer.report import Report, reason_for
 from fileserver.client.transfer.transfer import Transfer
 from fileserver.client.watches.grace import GracePeriod
@@ -51,7 +51,7 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
     """
     watch: AsyncWatch | None = None
     is_first = True
-    must_check_origin = transfer.rules.deletes
+    must_check_origin = True
     try:
         while True:
             is_complete = False
@@ -59,12 +59,8 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
             try:
                 if watch is None:  # Begin before the listing, so that no change falls in between.
                     watch = await _begin_watch(transfer)
-                if must_check_origin:
-                    await confirm_origin(transfer)
-                is_complete = await get.run()
+                is_complete = await (run_with_origin(transfer, get) if must_check_origin else get.run())
                 must_check_origin = False
-                if transfer.rules.deletes:
-                    remember_origin(transfer)
             except ClusterReplacedError:
                 raise
             except NoSuchFileError as error:

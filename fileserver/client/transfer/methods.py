@@ -25,6 +25,7 @@ from fileserver.client.results import EscapedBytes, Summary
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.transfer.ends import transfers_to_get, transfers_to_put
 from fileserver.client.transfer.get import Get
+from fileserver.client.transfer.origin import run_with_origin
 from fileserver.client.transfer.put import Put
 from fileserver.client.transfer.remote import Remote
 from fileserver.client.transfer.report import Action
@@ -82,7 +83,7 @@ class Job:
             for transfer in transfers:
                 self._paths_of = partial(transfer.whole_paths, is_put=False)
                 with closing(transfer.directory):
-                    await Get(transfer, follows=False).run()
+                    await run_with_origin(transfer, Get(transfer, follows=False))
         return self._result()
 
     def _result(self) -> Summary:
@@ -120,7 +121,7 @@ class Job:
         """Record a warning."""
         self._summary.warnings.append(text)
 
-    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
+    def confirm_loss(self, loss: str, paths: Sequence[str], remedy: str) -> None:
         """Raise DataLossError unless the caller has accepted losses. A dry run records a warning instead."""
         if self._allows_loss:
             return

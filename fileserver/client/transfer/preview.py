@@ -49,5 +49,5 @@ class _Downloads:
     def warn(self, text: str) -> None:
         pass
 
-    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
+    def confirm_loss(self, loss: str, paths: Sequence[str], remedy: str) -> None:
         pass

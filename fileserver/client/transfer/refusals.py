@@ -35,7 +35,7 @@ def confirm_emptying(transfer: Transfer, root: bytes, lost: Collection[bytes], *
     paths = [shown(path)[1] for path in lost]
     files = "1 file" if len(paths) == 1 else f"{len(paths):,} files"
     loss = f"{source or 'the cluster'} has no files, so this deletes {files} from {target}, such as {paths[0]}"
-    transfer.report.confirm_loss(loss, paths)
+    transfer.report.confirm_loss(loss, paths, "check that the source is the right one, and is mounted or restored")
 
 
 def local_side(transfer: Transfer, scanned: Iterable[bytes]) -> Side:

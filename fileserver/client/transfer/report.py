@@ -29,8 +29,11 @@ class Report(Protocol):
     def warn(self, text: str) -> None:
         """Note something that the user should know, but that isn't a failure."""
 
-    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
-        """Return only if the user accepts the loss of these files of the target, or if this is a dry run."""
+    def confirm_loss(self, loss: str, paths: Sequence[str], remedy: str) -> None:
+        """Return only if the user accepts the loss of these files of the target, or if this is a dry run.
+
+        ``remedy`` says how to avoid the loss, as an imperative.
+        """
 
 
 class Meter:

@@ -156,7 +156,11 @@ def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False)
     changes = {name: as_local(file) for name, file in included(data, folder, pattern).items()}
     may_be_empty = all(data[name].has_lock_mark for name in changes)
     flags = *["--delete"] * deletes, *["--yes"] * (deletes and may_be_empty), *excluding(pattern)
-    result = world.fs("get", *flags, *options, world.top + folder, f"{world.local}/{folder}")
+    arguments = *flags, *options, world.top + folder, f"{world.local}/{folder}"
+    result = world.fs("get", *arguments)
+    if result.status and "was filled from the cluster" in result.errors:  # An earlier step has replaced the cluster.
+        require(tree_at(world.local).files == before.files, "get has changed files although it has refused")
+        result = world.fs("get", "--yes", *arguments)
     optional = [name for name in changes if options and data[name].has_lock_mark]  # The past has no expiry.
     may_fail |= not world.model.may(world.user, "read", folder) or may_split_database(before, remote)
     if deletes and world.model.may(world.user, "read", folder):

@@ -1,4 +1,4 @@
-"""``get --follow --delete`` when its cluster is replaced, rolled back or restored."""
+"""``get --delete`` when its cluster is replaced, rolled back or restored."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from signal import SIGCONT, SIGSTOP
 import pytest
 
 from fileserver import testing
-from fileserver.client import Client
+from fileserver.client import Client, DataLossError
 from fileserver.client.transfer import follow
 from fileserver.client.transfer.remote import Remote
 from fileserver.model.health.status import ServerStatus
@@ -192,7 +192,7 @@ def test_a_single_pass_with_yes_lets_the_follower_start_again(cluster: testing.C
     Path("out").mkdir()
     os.setxattr("out", "user.quintet.cluster", b"earlier")
     get = ("fs", "--servers", cluster.servers[0], "get", "f/", "out")
-    for options in [("--yes",), ("--delete",), ("--delete", "--yes", "--dry-run")]:
+    for options in [("--yes",), ("--delete", "--yes", "--dry-run")]:
         assert invoke(*get, *options).returncode == 0
         assert os.getxattr("out", "user.quintet.cluster") == b"earlier"
     assert invoke(*get, "--delete", "--yes").returncode == 0
@@ -201,6 +201,35 @@ def test_a_single_pass_with_yes_lets_the_follower_start_again(cluster: testing.C
         client.rename("f/old", "f/renamed")
     with following(cluster) as restarted:
         assert names_with("renamed", restarted) == {"renamed"}
+
+
+@pytest.mark.linux("extended attributes")
+def test_a_single_pass_keeps_the_last_copies_after_a_restore(cluster: testing.Cluster) -> None:
+    require_attributes()
+    fs = ("fs", "--servers", cluster.servers[0])
+    get = (*fs, "get", "f/", "out", "--delete")
+    assert invoke(*fs, "backup", "saved").returncode == 0
+    assert invoke(*fs, "get", "f/", "unharmed", "--delete").returncode == 0
+    write(cluster, "recent")
+    assert invoke(*get).returncode == 0
+    erase_disk(cluster)
+    assert invoke(*fs, "restore", "saved").returncode == 0
+    write(cluster, "later")
+
+    for _ in range(2):
+        refused = invoke(*get)
+        assert (refused.returncode, b"another cluster" in refused.stderr) == (2, True)
+        assert b"would ask" in invoke(*get, "--dry-run").stderr
+    with Client(cluster.servers) as client, pytest.raises(DataLossError, match="out/recent"):
+        client.get("f/", "out", delete=True)
+    assert {path.name for path in Path("out").iterdir()} == {"old", "recent"}
+    harmless = invoke(*fs, "get", "f/", "unharmed", "--delete")
+    assert (harmless.returncode, harmless.stderr) == (0, b"")
+
+    assert invoke(*get, "--yes").returncode == 0
+    with Client(cluster.servers) as client:
+        client.delete("f/old")
+        assert client.get("f/", "out", delete=True).deleted == ["out/old"]
 
 
 def test_no_kind_of_removal_is_mistaken_for_a_loss(cluster: testing.Cluster, follower: Process) -> None:

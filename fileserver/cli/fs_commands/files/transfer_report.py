@@ -96,10 +96,9 @@ class PrintedReport:
         """Print a line on standard error."""
         self._print(text, sys.stderr)
 
-    def confirm_loss(self, loss: str, paths: Sequence[str]) -> None:
+    def confirm_loss(self, loss: str, paths: Sequence[str], remedy: str) -> None:
         """Ask, and exit unless the user accepts the loss."""
         question = "Delete it?" if len(paths) == 1 else "Delete them?"
-        remedy = "check that the source is the right one, and is mounted or restored"
         confirm_loss(one_line(loss, sys.stderr), question, yes=self._yes, is_dry_run=self._is_dry_run, remedy=remedy)
 
     def summarize(self, *, is_dry_run: bool) -> None:

@@ -165,12 +165,12 @@ class _Download:
         return prefix
 
     async def _download_once(self) -> None:
-        is_complete = await self._get.run()
-        options = self._run.options
-        if options.deletes and options.yes and not options.is_dry_run:
-            from fileserver.client.transfer.origin import accept_origin  # noqa: PLC0415 - few commands need it
+        if self._run.options.deletes:
+            from fileserver.client.transfer.origin import run_with_origin  # noqa: PLC0415 - few commands need it
 
-            accept_origin(self._transfer)
+            is_complete = await run_with_origin(self._transfer, self._get)
+        else:
+            is_complete = await self._get.run()
         instant = self._transfer.client.shown_instant
         if instant is not None:
             announce(instant)
