@@ -34,7 +34,13 @@ from fileserver.client.transfer.comparison import has_same_content, has_same_tim
 from fileserver.client.transfer.local import LocalFile
 from fileserver.client.transfer.losses import Losses
 from fileserver.client.transfer.parallel import SMALL_BYTES, for_each
-from fileserver.client.transfer.refusals import confirm_emptying, emptied_roots, local_side, remote_side
+from fileserver.client.transfer.refusals import (
+    confirm_emptying,
+    confirm_flattening,
+    emptied_roots,
+    local_side,
+    remote_side,
+)
 from fileserver.client.transfer.remote import RemoteFile
 from fileserver.client.transfer.report import Meter, reason_for
 from fileserver.client.transfer.target import Replacement, Target, Unrepresentable
@@ -214,6 +220,7 @@ class _Attempt:
         await self._check_databases(source, doomed)
         if self._is_first:  # Later, a follower has seen the deletions.
             await self._confirm_emptying(remote, doomed)
+            confirm_flattening(transfer, last_of(transfer.prefix), wanted, doomed, is_put=False)
         if self._rules.deletes:
             self._delete([path for path in extra if _is_in_the_way(path, wanted)])
         permissions = self._permissions(directories)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import stat
 from contextlib import suppress
 from io import FileIO
@@ -26,7 +27,13 @@ from fileserver.client.transfer.checksums import STORED, Digests
 from fileserver.client.transfer.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
 from fileserver.client.transfer.local import LocalFile, Tree
 from fileserver.client.transfer.parallel import SMALL_BYTES, for_each
-from fileserver.client.transfer.refusals import confirm_emptying, emptied_roots, local_side, remote_side
+from fileserver.client.transfer.refusals import (
+    confirm_emptying,
+    confirm_flattening,
+    emptied_roots,
+    local_side,
+    remote_side,
+)
 from fileserver.client.transfer.remote import RemoteFile
 from fileserver.client.transfer.report import Meter, reason_for
 from fileserver.client.transfer.transfer import RemoteTree, Transfer
@@ -84,8 +91,11 @@ class Put:
         if blocked:
             accepted = [path for path in accepted if blocked.isdisjoint(ancestors_of(path))]
         await self._check_databases(tree, accepted, extra)
-        for root, lost in emptied_roots(transfer, tree.files, extra if is_complete else ()):
+        doomed = extra if is_complete else []
+        for root, lost in emptied_roots(transfer, tree.files, doomed):
             confirm_emptying(transfer, root, lost, is_put=True)
+        name = os.path.basename(os.path.abspath(transfer.directory.path))
+        confirm_flattening(transfer, name, tree.files, doomed, is_put=True)
         self._refusals = refused
         self._accepted = accepted
         self._extras = extra

@@ -1,4 +1,4 @@
-"""What ``put`` and ``get`` check before they change anything: empty sources, and SQLite's journals."""
+"""What ``put`` and ``get`` check before they change anything: what ``--delete`` removes, and SQLite's journals."""
 
 from __future__ import annotations
 
@@ -36,6 +36,36 @@ def confirm_emptying(transfer: Transfer, root: bytes, lost: Collection[bytes], *
     files = "1 file" if len(paths) == 1 else f"{len(paths):,} files"
     loss = f"{source or 'the cluster'} has no files, so this deletes {files} from {target}, such as {paths[0]}"
     transfer.report.confirm_loss(loss, paths, "check that the source is the right one, and is mounted or restored")
+
+
+def confirm_flattening(
+    transfer: Transfer, name: bytes, sources: Iterable[bytes], extra: Collection[bytes], *, is_put: bool
+) -> None:
+    """Ask if the only source, which has this name, would replace its namesake and other folders in the target.
+
+    Several sources go into the target under their names. So that happens when their glob matches only one directory.
+    """
+    if b"" not in transfer.roots or not extra:
+        return
+    removed = _top_folders(extra) - _top_folders(sources)
+    namesake = name + b"/"
+    if namesake not in removed or len(removed) == 1:
+        return
+
+    def shown(path: bytes) -> str:
+        _, target = transfer.whole_paths(path, is_put=is_put)
+        return target.decode(errors="backslashreplace")
+
+    loss = (
+        f"the contents of a single source go straight into {shown(b'')}, so this deletes {len(removed):,} folders "
+        f"there, including {shown(namesake)} and {shown(min(removed - {namesake}))}"
+    )
+    paths = [shown(path) for path in sorted(extra) if not is_directory(path)]
+    transfer.report.confirm_loss(loss, paths, f"give {shown(namesake)} as the target")
+
+
+def _top_folders(paths: Iterable[bytes]) -> set[bytes]:
+    return {path[: path.index(b"/") + 1] for path in paths if b"/" in path}
 
 
 def local_side(transfer: Transfer, scanned: Iterable[bytes]) -> Side:

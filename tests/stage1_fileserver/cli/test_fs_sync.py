@@ -162,6 +162,31 @@ def test_an_empty_source_empties_its_target_only_with_consent(fs: Run, client: C
     assert not client.exists("t/full/f")
 
 
+def test_a_glob_that_matches_one_directory_deletes_the_others_only_with_consent(fs: Run, client: Client) -> None:
+    make_files(Path("dumps"), {"monday/db": b"1", "tuesday/db": b"2"})
+    assert fs("put", "dumps/monday", "dumps/tuesday", "t/", "--delete").returncode == 0
+    for command in ("put dumps/tuesday t/", "put dumps/tuesday/ t", "get t/tuesday dumps"):
+        done = fs(*command.split(), "--delete")
+        assert (done.returncode, b"tuesday/ as the target" in done.stderr) == (2, True)
+        assert b"would ask" in fs(*command.split(), "--delete", "--dry-run").stderr
+    with pytest.raises(DataLossError, match="t/monday/"):
+        client.put("dumps/tuesday", "t/", delete=True)
+    assert (client.exists("t/monday/db"), Path("dumps/monday/db").exists()) == (True, True)
+    assert fs("put", "dumps/tuesday", "t/", "--delete", "--yes").returncode == 0
+    assert not client.exists("t/monday/db")
+
+
+@pytest.mark.parametrize("removed", [["app"], ["docs", "tests"], ["app/old", "docs"]])
+def test_a_mirror_follows_the_removal_of_folders_without_asking(fs: Run, removed: list[str]) -> None:
+    make_files(Path("app"), dict.fromkeys(("app/main", "app/old/a", "docs/a", "tests/a", "readme"), b"x"))
+    commands = ("put", "app", "t/app/", "--delete"), ("get", "t/app/", "out", "--delete")
+    assert [fs(*each).returncode for each in commands] == [0, 0]
+    for name in removed:
+        shutil.rmtree(Path("app", name))
+    assert [fs(*each).stderr for each in commands] == [b"", b""]
+    assert contents(Path("out")) == contents(Path("app"))
+
+
 @pytest.mark.usefixtures("fs")
 def test_follow_waits_for_a_missing_source(client: Client, running: Server) -> None:
     with Process(command_for(running, "get", "t/late", "out", "--follow"), stderr=subprocess.PIPE) as process:
