@@ -104,9 +104,7 @@ async def transfers_to_get(
             return None
         if not argument or (is_directory(argument) and (follows or len(arguments) == 1)):
             return argument
-        if not is_directory(argument):
-            await client.list(name_of(argument + b"/"), limit=1)  # This raises if the permission is what is missing.
-        return None
+        return await _emptied_folder(client, argument, rules)
 
     for argument in arguments:
         _check_utf8(argument)
@@ -252,6 +250,14 @@ async def _found(client: Remote, path: bytes) -> bytes | None:
         if await client.has(candidate):
             return candidate
     return None
+
+
+async def _emptied_folder(client: Remote, path: bytes, rules: Rules) -> bytes | None:
+    """Return the folder that ``--delete`` mirrors although nothing has this path now, if there is one."""
+    folder = as_folder(path)
+    if path != folder:
+        await client.list(name_of(folder), limit=1)  # This raises if the permission is what is missing.
+    return folder if rules.deletes and await client.has_had_files(folder) else None
 
 
 async def _found_at(client: Remote, path: bytes, when: int | datetime | None, rules: Rules) -> bytes | None:

@@ -153,6 +153,8 @@ class Get:
                     what = source.decode() or "the cluster"
                     raise NoSuchFileError(f"{what} has no files now, but the history doesn't show their deletion")
             elif root not in found and last is None and (source or transfer.rules.deletes):
+                if transfer.rules.deletes and is_directory(root) and await transfer.client.has_had_files(source):
+                    continue  # For a mirror, an emptied folder exists. It still asks before it deletes other files.
                 raise NoSuchFileError(
                     f"there is no such file or folder: {source.decode()}" if source else "the cluster has no files"
                 )

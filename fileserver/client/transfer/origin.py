@@ -17,7 +17,7 @@ _ATTRIBUTE: Final = "user.quintet.cluster"
 
 
 async def run_with_origin(transfer: Transfer, get: Get) -> bool:
-    """Do the first `Get.run` of a command. One that deletes checks the directory's cluster, and then records its own."""
+    """Do the first `Get.run` of a command. One that deletes checks the directory's cluster, and records its own."""
     rules = transfer.rules
     if rules.deletes:
         await _confirm_origin(transfer)

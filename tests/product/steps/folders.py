@@ -1,5 +1,6 @@
 """The commands that work on many files: ``mv``, ``cp``, ``rm``, ``mkdir``, ``put`` and ``get``."""
 
+import json
 import os
 import shutil
 from pathlib import Path
@@ -149,6 +150,12 @@ def put_file(world, name, names_target):
     world.expect(result, Intent(obstacle=f"{name} is a lock") if remote.has_lock(name) else intent)
 
 
+def has_had_files(world, folder):
+    """Return whether the history shows a deletion in a folder, which then still exists for ``get --delete``."""
+    log = world.fs("log", "--json", "--name", world.top + folder).output
+    return any(json.loads(line)["what"] in ("delete", "expire") for line in log.splitlines())
+
+
 def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False):
     """Run ``get``, and check that the directory has got these files."""
     before = tree_at(world.local)
@@ -173,7 +180,8 @@ def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False)
         changes |= dict.fromkeys([*extra, *displaced])
         optional += displaced
     may_fail |= have_clash({*before.names(), *remote.names()}, near=folder) or len(optional) == len(data)
-    if deletes and not data and not any(each.startswith(folder) for each in remote.markers) and not options:
+    is_missing = not data and not any(each.startswith(folder) for each in remote.markers)
+    if deletes and is_missing and not options and not has_had_files(world, folder):
         intent = Intent(obstacle="the source has no files")
     else:
         intent = Intent(changes, may_fail=may_fail, optional=optional, goes_on=True)

@@ -162,6 +162,21 @@ def test_an_empty_source_empties_its_target_only_with_consent(fs: Run, client: C
     assert not client.exists("t/full/f")
 
 
+@pytest.mark.parametrize("source", ["t/spool/", "t/spool"])
+def test_a_mirror_follows_a_folder_that_has_become_empty(fs: Run, client: Client, source: str) -> None:
+    write(client, {"t/spool/a": b"x"})
+    assert fs("get", source, "out", "--delete").returncode == 0
+    client.delete("t/spool/a")
+    for _ in range(2):
+        done = fs("get", source, "out", "--delete")
+        assert (done.returncode, done.stderr, os.listdir("out")) == (0, b"", [])
+    make_files(Path("out"), {"unrelated": b"last copy"})
+    assert fs("get", source, "out", "--delete").returncode == 2
+    assert fs("get", source, "out").returncode == 1
+    assert fs("get", source.replace("spool", "misspelled"), "out", "--delete").returncode == 1
+    assert Path("out/unrelated").exists()
+
+
 def test_a_glob_that_matches_one_directory_deletes_the_others_only_with_consent(fs: Run, client: Client) -> None:
     make_files(Path("dumps"), {"monday/db": b"1", "tuesday/db": b"2"})
     assert fs("put", "dumps/monday", "dumps/tuesday", "t/", "--delete").returncode == 0
@@ -674,7 +689,10 @@ def test_a_large_file_without_a_checksum_is_downloaded_only_once(fs: Run, client
 
 def test_an_empty_cluster_is_no_error_but_deletes_nothing(fs: Run) -> None:
     make_files(Path("out"), {"f": b"mine"})
-    assert (fs("get", "", "out").returncode, fs("get", "", "out", "--delete").returncode) == (0, 1)
+    with server_without_raft() as new:  # The history of the shared server has deletions.
+        get = ("fs", "--servers", new.servers[0], "get", "", "out")
+        assert (invoke(*get).returncode, invoke(*get, "--delete").returncode) == (0, 1)
+    assert fs("get", "", "out", "--delete").returncode != 0
     assert contents(Path("out")) == {"f": b"mine"}
 
 
@@ -889,7 +907,7 @@ def test_put_names_the_locks_that_it_does_not_delete(fs: Run, client: Client) ->
 
 def test_a_lock_in_a_folder_without_files_does_not_let_get_delete_everything(fs: Run, client: Client) -> None:
     make_files(Path("out"), {"f": b"x"})
-    with client.lock("t/lock"):
-        done = fs("get", "t/", "out", "--delete")
-    assert (done.returncode, done.stderr) == (1, b"there is no such file or folder: t/\n")
+    with client.lock("t/unused/lock"):
+        done = fs("get", "t/unused/", "out", "--delete")
+    assert (done.returncode, done.stderr) == (1, b"there is no such file or folder: t/unused/\n")
     assert contents(Path("out")) == {"f": b"x"}
