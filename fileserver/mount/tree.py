@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Final
 
-from fileserver.client.access.leftovers import find_leftovers
 from fileserver.client.errors import ClientError, NoSuchFileError, VersionError
 from fileserver.model.commands import (
     Cas,
@@ -29,7 +28,6 @@ from fileserver.model.commands import (
 )
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.names import is_too_long, name_of, path_of
-from fileserver.model.s3.buckets import is_bucket
 from fileserver.mount.attributes import for_marker, for_new_file, for_rename
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import NodeContents
@@ -147,8 +145,6 @@ class Tree:
                 generation = nodes.generation
                 stem = await self._name_in(process, parent, leaf)
                 name = _checked(stem + b"/") if stat.S_ISDIR(mode) else stem
-                if is_bucket(name):
-                    await self._refuse_leftovers(name)
                 attributes = for_new_file(leaf, mode, device, process, nodes.metadata(parent), self._options)
                 rival = [Check(stem, 0)] if stat.S_ISDIR(mode) else []
                 commands = [*rival, *_no_directory(stem), Cas(name, content, 0, attributes=attributes)]
@@ -162,16 +158,6 @@ class Tree:
                 if (node := nodes.install(name, file, generation)) is not None:
                     return node
                 raise failure(errno.ENOENT)  # Another machine has renamed the file already.
-
-    async def _refuse_leftovers(self, bucket: Name) -> None:
-        """Fail if a new bucket would be public or expire. The program wouldn't learn of it if we removed the cause."""
-        leftovers = await find_leftovers(self._remote, bucket)
-        if leftovers and await self._ask(bucket.removesuffix(b"/")) is None:
-            self._remote.report(
-                f"{path_of(bucket).decode()} wasn't created, because it would inherit {leftovers} of an earlier "
-                "bucket: let an admin create it with the command mkdir, or fill it with put to keep those settings"
-            )
-            raise failure(errno.EPERM)
 
     async def ensure_marker(self, directory: Node) -> None:
         """Give a directory the file that holds its attributes."""

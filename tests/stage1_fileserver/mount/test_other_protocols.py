@@ -220,7 +220,7 @@ def test_a_database_that_outgrows_its_quota_stays_intact(a, b, client, folder, p
 
 @pytest.mark.full
 @pytest.mark.usefixtures("address")
-def test_a_new_bucket_inherits_no_policy(tmp_path):
+def test_a_directory_that_is_made_again_keeps_its_policy(tmp_path):
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/*"}
     with server_without_raft() as server, s3_client(server.address(port="s3").port, "any", "any") as s3:
         s3.create_bucket(Bucket="site")
@@ -228,7 +228,6 @@ def test_a_new_bucket_inherits_no_policy(tmp_path):
         with Mounted(server.servers, tmp_path / "top") as mounted:
             site = mounted.ready().path / "site"
             site.rmdir()
-            assert error_of(site.mkdir) == errno.EPERM
-            assert invoke("fs", "--servers", server.servers[0], "mkdir", "site").returncode == 0
-            site.rmdir()
+            assert not site.exists()
             site.mkdir()
+        assert json.loads(s3.get_bucket_policy(Bucket="site")["Policy"])["Statement"] == [statement]

@@ -171,7 +171,7 @@ def test_renaming_a_folder_names_the_settings_that_stay_behind(page, client):
     assert client.read("archive/monday").text == "good"
 
 
-def leave_settings_of_deleted_bucket(s3, client, bucket):
+def leave_only_settings(s3, client, bucket):
     s3.create_bucket(Bucket=bucket)
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
@@ -180,7 +180,7 @@ def leave_settings_of_deleted_bucket(s3, client, bucket):
 
 
 def test_renaming_a_folder_to_a_formerly_public_name_asks_first(page, s3, client):
-    leave_settings_of_deleted_bucket(s3, client, "former")
+    leave_only_settings(s3, client, "former")
     client.write("payroll/may", "secret")
     page.goto("/#/files/payroll/")
     question = page.get_by_role("dialog", name="Apply the settings of the new path?")
@@ -193,16 +193,14 @@ def test_renaming_a_folder_to_a_formerly_public_name_asks_first(page, s3, client
     expect(page.get_by_text("Renamed payroll to former")).to_be_visible()
 
 
-def test_a_new_bucket_says_what_is_left_of_an_earlier_one(page, s3, client):
-    leave_settings_of_deleted_bucket(s3, client, "reborn")
+def test_a_new_bucket_says_that_its_name_is_still_protected(page):
     page.request.put("/rules?prefix=reborn/&days=30&lock=true")
     start_creating(page, "reborn")
     expect(page.get_by_role("dialog")).to_contain_text(
         "still protected: replaced and deleted files are kept for 30 days"
     )
     create(page, "reborn")
-    expect(page.locator("#notices")).to_contain_text("Removed the bucket policy and the lifecycle rules")
-    assert page.request.get("/buckets/reborn").json()["public"] is None
+    expect(page.locator("#notices")).to_contain_text("still protected")
 
 
 def listed_by(s3):
@@ -214,7 +212,8 @@ def test_the_top_level_lists_the_buckets_of_s3_and_then_the_rest(page, s3, clien
     for name in ("emptied/file", "/nameless", "a-loose-file", "implied/file"):
         client.write(name, "1")
     client.delete_all("emptied/")
-    assert "emptied/" in listed_by(s3)
+    leave_only_settings(s3, client, "remaining")
+    assert {"emptied/", "remaining/"} <= {*listed_by(s3)}
     page.set_viewport_size({"width": 1000, "height": 1400})
     page.goto("/#/files/")
     names = page.get_by_role("grid", name="Files").get_by_role("link")

@@ -22,7 +22,6 @@ from fileserver.client.selection.nearby import list_nearby
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import Cas
-from fileserver.model.s3.buckets import bucket_of
 
 
 @click.command()
@@ -35,9 +34,6 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
 
     You don't need to create a folder before writing files to it. A folder created with mkdir remains after its last
     file is deleted.
-
-    A top-level folder is a bucket. If an earlier bucket of that name has left a policy or lifecycle rules, mkdir
-    removes them, which only an admin of the bucket may do.
     """
     for folder in folders:
         refuse_local_target(cluster, (), folder)
@@ -45,14 +41,10 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
         prefixes = [with_slash(name_in(client, each)) for each in folders]
         selections = [SelectedFiles(each, [each], each) for each in prefixes]
         check_clashes(selections, names_near_targets(client, selections, run(list_nearby(client.session, prefixes))))
-        present = {*run(existing(client.session, {*prefixes, *map(bucket_of, prefixes)}))}
+        present = {*run(existing(client.session, {*prefixes}))}
         wanted = []
         taken = []
         for prefix in prefixes:
-            if bucket_of(prefix) not in present:
-                from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - as in rm
-
-                left_behind.clear_name(client, bucket_of(prefix))
             if may_exist or prefix not in present:
                 wanted.append(prefix)
             else:

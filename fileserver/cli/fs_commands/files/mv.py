@@ -28,8 +28,8 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, d
     Files keep their dates, attributes and expiry, and overwrite existing files. A folder of up to 5,000 files moves
     atomically, and a larger one in batches.
 
-    Retention rules, quotas, permissions and bucket settings don't move with a folder. mv names those that it leaves
-    behind, and the public access and lifecycle rules that the target adds. On a terminal, it asks first. A script
+    Retention rules, quotas, permissions and bucket settings don't move with a folder. On a terminal, mv names those
+    that it leaves behind, and the public access and lifecycle rules that the target adds, and asks first. A script
     needs --yes only to take a folder out of its protection.
     """
     refuse_local_target(cluster, sources, target)
@@ -41,4 +41,6 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, d
             from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only folders need these imports
 
             left_behind.confirm_left_behind(client, folders, yes=yes, is_dry_run=dry_run)
+            if not (as_json or dry_run):
+                left_behind.announce_remaining(client, (source for source, _ in folders))
         job.run(selections)

@@ -33,8 +33,9 @@ def rm(
     with cluster.connected() as client:
         job = BulkJob(client, "delete", dry_run, as_json)
         selections = job.select(names, *finders_for(recursive), may_be_missing=force)
-        for bucket in filter(is_bucket, (each.prefix for each in selections)):
+        buckets = [each.prefix for each in selections if is_bucket(each.prefix)]
+        if buckets and not (as_json or dry_run):
             from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only buckets need these imports
 
-            left_behind.warn_of_leftovers(client, bucket)
+            left_behind.announce_remaining(client, buckets)
         job.run(selections)

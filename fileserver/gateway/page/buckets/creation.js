@@ -58,9 +58,8 @@ export async function createBucket(page) {
     buttons: [{ name: "create", text: "Create", kind: "main" }],
     check,
     run: async () => {
-      const removed = await page.buckets.create(bucket());
+      await page.buckets.create(bucket());
       const notes = [
-        removed && `Removed ${removed} that an earlier bucket of this name had left.`,
         describeProtectedName(await rulesOfName(page, bucket())), // A quick Enter closes the dialog before it says so.
       ];
       let isProblem = false;

@@ -47,7 +47,7 @@ export class Buckets {
     this.#files = files;
   }
 
-  /** Return the `buckets`, those that are `emptied` of all but versions, and their `settings`; null if denied. */
+  /** Return the `buckets`, those that are `emptied` of their files, and their `settings`; null if denied. */
   async list() {
     const { ok, body } = await this.#servers.request("buckets", { as: "json", accept: [401, 403, 404] });
     return ok ? body : null;
@@ -63,10 +63,9 @@ export class Buckets {
     return (await this.#servers.request(targetOf(bucket, { usage: true, days }), { as: "json", signal })).body;
   }
 
-  /** Create a bucket. Return a phrase for the settings of an earlier one that this removed, if any. */
+  /** Create a bucket. */
   async create(bucket) {
-    const response = await this.#change("PUT", targetOf(bucket)).catch((error) => throwUnlessRepeated(error, 409));
-    return response?.body ? JSON.parse(response.body).removed : "";
+    await this.#change("PUT", targetOf(bucket)).catch((error) => throwUnlessRepeated(error, 409));
   }
 
   /** Change one of `public`, `expiry_days` and `quota_bytes`. With an `etag`, only if the setting still has it. */

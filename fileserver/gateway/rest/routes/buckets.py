@@ -43,7 +43,7 @@ class BucketRoutes:
         self._config: Final = config
 
     async def list_all(self, request: Request, upstream: Upstream) -> Response:
-        """List the buckets as S3 does, and their settings. Only versions are left of the ``emptied`` ones.
+        """List the buckets as S3 does, and their settings. The ``emptied`` ones have no files.
 
         The settings describe each bucket that has some of its own, and each prefix without a slash that has some. The
         entry with the longest matching prefix applies to a bucket.
@@ -75,16 +75,13 @@ class BucketRoutes:
         return json_response(content, "no-store")
 
     async def create(self, request: Request, upstream: Upstream) -> Response:
-        """Create a bucket. ``removed`` names what an earlier bucket had left, if anything."""
+        """Create a bucket."""
         parameters(request)
         with self._on_bucket(request, upstream) as call:
-            creation = await s3_buckets.create_if_missing(call)
-            if not creation.is_new:
+            if not await s3_buckets.create_if_missing(call):
                 why = f"the bucket {call.target.bucket} exists already; choose another name"
                 raise Problem(HTTPStatus.CONFLICT, why)
-        response = json_response({"removed": creation.removed}, "no-store")
-        response.status = HTTPStatus.CREATED
-        return response
+        return Response(HTTPStatus.CREATED, {})
 
     async def change(self, request: Request, upstream: Upstream) -> Response:
         """Change one setting of a bucket. 0 removes an expiry or a quota.

@@ -1,18 +1,19 @@
 """Buckets: the folders at the top level.
 
-One exists if it has files, of which its marker ``bucket/`` can be one, or if its own rule still keeps versions.
+One exists if it has files, of which its marker ``bucket/`` can be one. Without files, it exists while it has a policy
+or lifecycle rules, which would affect new files, or while its own rule keeps versions.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
-from fileserver.client.access.leftovers import describe_leftovers, remove_leftovers
+import attrs
+
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -21,6 +22,7 @@ from fileserver.client.errors import (
     NotAppliedError,
     VersionError,
 )
+from fileserver.client.history.rules import list_rules
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import minio_extensions, protection_formats, tags, xml
@@ -51,22 +53,12 @@ from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, ListVersions, MayWrite
-from fileserver.model.s3.buckets import NO_SETTINGS, POLICY, BucketSettings, is_valid_bucket_name
+from fileserver.model.s3.buckets import NO_SETTINGS, POLICY, is_bucket, is_valid_bucket_name
 
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _ONLY_FOR_OBJECTS: Final = ("list-type", "delimiter", "encoding-type")
 _BUCKETS_MAX: Final = 10_000
-_REMOVED_HEADER: Final = "x-quintet-removed"
-_log: Final = logging.getLogger(__name__)
-
-
-class Creation(NamedTuple):
-    """The outcome of an attempt to create a bucket."""
-
-    is_new: bool
-    removed: str = ""
-    """What an earlier bucket of this name had left, such as "the bucket policy"."""
 
 
 async def list_buckets(call: S3Call) -> Response:
@@ -123,13 +115,19 @@ def _can_be_listed(folder: str) -> bool:
 
 
 async def emptied_buckets(call: S3Call, prefix: str, after: str, listed: set[str]) -> list[str]:
-    """Return the further buckets that a listing needs, because only versions are left of them."""
+    """Return the further buckets that a listing needs, because only settings or versions are left of them."""
+    try:
+        rule_set = await list_rules(call.sender.upstream, b"")
+    except DeniedError:
+        return []
+    with_settings = {*rule_set.buckets, *rule_set.lifecycles}
+    with_rules = {rule.prefix for rule in rule_set.rules if is_bucket(rule.prefix)}
     found = []
-    for marker in await call.buckets_with_rules():
+    for marker in sorted(with_settings | with_rules):
         with suppress(DeniedError, UnicodeDecodeError):
             folder = path_of(marker).decode()
             is_wanted = folder.startswith(prefix) and folder > after and folder not in listed
-            if is_wanted and _can_be_listed(folder) and await call.has_versions(marker):
+            if is_wanted and _can_be_listed(folder) and (marker in with_settings or await call.has_versions(marker)):
                 found.append(folder)
     return found
 
@@ -159,16 +157,17 @@ async def create_bucket(call: S3Call) -> Response:
     tag_list = settings.pop("Tags", None)
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
+    if await call.has_lasting_settings(target) and not await _has_files(call):
+        # A success would suggest a new bucket, which publishes and expires nothing.
+        await call.sender.upstream.call(MayWrite(target.marker, is_prefix=True))
+        raise _exists_already(call).with_remark("It still has a policy or lifecycle rules. To start afresh, delete it.")
     needs_object_lock = await _needs_object_lock(call)
     stored_tags = "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX)
     ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
-    creation = await _create(call, stored_tags, ownership, needs_object_lock=needs_object_lock)
-    if not creation.is_new and region is not None and region.text != REGION:
+    is_new = await _create(call, stored_tags, ownership, needs_object_lock=needs_object_lock)
+    if not is_new and region is not None and region.text != REGION:
         raise _exists_already(call)
-    headers = {"Location": f"/{target.bucket}"}
-    if creation.removed:
-        headers[_REMOVED_HEADER] = f"{creation.removed} of an earlier bucket"
-    return Response(200, headers)
+    return Response(200, {"Location": f"/{target.bucket}"})
 
 
 async def _refusal_for_temporary_key(call: S3Call, policy: SessionPolicy) -> S3Error:
@@ -183,11 +182,11 @@ async def _refusal_for_temporary_key(call: S3Call, policy: SessionPolicy) -> S3E
     return S3Error("AccessDenied", why)
 
 
-async def create_if_missing(call: S3Call) -> Creation:
-    """Create a bucket with the default settings for the web page, unless it exists."""
+async def create_if_missing(call: S3Call) -> bool:
+    """Create a bucket with the default settings for the web page. Return False if it exists."""
     _check_name(call.target.bucket)
     if await _exists(call):
-        return Creation(is_new=False)
+        return False
     return await _create(call, "", "", needs_object_lock=False)
 
 
@@ -200,11 +199,9 @@ def _check_name(bucket: str) -> None:
         raise S3Error("InvalidBucketName", why, BucketName=bucket)
 
 
-async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_object_lock: bool) -> Creation:
-    """Give the target's bucket its first settings and its marker. A bucket that has a marker isn't new."""
-    removed = await _prepare_settings(call, stored_tags, ownership)
-    if removed:  # Most S3 clients show nothing of a successful response.
-        _log.warning("the new bucket %s doesn't inherit %s of an earlier one", call.target.bucket, removed)
+async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_object_lock: bool) -> bool:
+    """Give the target's bucket its first settings and its marker. Return False if it has a marker already."""
+    await _add_first_settings(call, stored_tags, ownership)
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
     if needs_object_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
@@ -212,8 +209,8 @@ async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_objec
     try:
         await call.commit(Cas(call.target.marker, b"", 0))
     except VersionError:
-        return Creation(is_new=False, removed=removed)
-    return Creation(is_new=True, removed=removed)
+        return False
+    return True
 
 
 async def _needs_object_lock(call: S3Call) -> bool:
@@ -240,45 +237,30 @@ def _exists_already(call: S3Call) -> S3Error:
     return S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=call.target.bucket)
 
 
-async def _prepare_settings(call: S3Call, stored_tags: str, ownership: str) -> str:
-    """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left.
-
-    Return `Creation.removed`.
-    """
+async def _add_first_settings(call: S3Call, stored_tags: str, ownership: str) -> None:
+    """Give a bucket that doesn't exist yet the settings that its creation names."""
     marker = call.target.marker
     upstream = call.sender.upstream
-    documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
-    new = BucketSettings({name: text for name, text in documents.items() if text})
-    had_lifecycle = False
+    documents = {name: text for name, text in ((tagging.DOCUMENT, stored_tags), (acls.OWNERSHIP, ownership)) if text}
+    if not documents:
+        return
+    await upstream.call(MayWrite(marker))
     for _ in attempts():
         # The settings are read first, so the checksum protects those of a bucket that is being created meanwhile.
         old = await call.settings()
-        lifecycle = (await call.rules(call.target)).lifecycle
-        if not (old or lifecycle or new):
-            break
-        await upstream.call(MayWrite(marker))
         if await _exists(call):
             if stored_tags:
                 raise _exists_already(call)
-            if not await _has_files(call):  # Only versions are left. They keep their protection and the other settings.
-                return await remove_leftovers(upstream, marker)
-            break
+            return
+        new = attrs.evolve(old, documents={**old.documents, **documents})
         try:
-            if lifecycle:
-                await upstream.change(SetLifecycle(marker, b""))
-                had_lifecycle = True
             await upstream.change(SetBucket(marker, old.checksum, new.encoded))
         except VersionError:
             continue
-        except BadRequestError as error:
-            has_leftovers = bool(lifecycle) or old not in (NO_SETTINGS, WITHOUT_CORS)
-            if has_leftovers and isinstance(error, DeniedError):
-                why = "Access Denied: an earlier bucket of this name has left settings. Let an admin create the bucket."
-                raise S3Error("AccessDenied", why) from None
-            if has_leftovers or stored_tags:  # A writer still gets the bucket, without the ownership.
+        except BadRequestError:
+            if stored_tags:  # A writer still gets the bucket, without the ownership.
                 raise
-        return describe_leftovers(has_policy=POLICY in old.documents, has_lifecycle=had_lifecycle)
-    return describe_leftovers(has_policy=False, has_lifecycle=had_lifecycle)
+        return
 
 
 async def head_bucket(call: S3Call) -> Response:
@@ -294,11 +276,15 @@ async def delete_bucket(call: S3Call) -> Response:
     marker, settings = await asyncio.gather(call.lookup(name), call.settings())
     if settings not in (NO_SETTINGS, WITHOUT_CORS):
         await upstream.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
-    if rules := await call.rules(call.target):
-        await _delete_with_rules(call, marker, rules)
+    rules = await call.rules(call.target)
+    has_policy = POLICY in settings.documents
+    needs_marker = not (has_policy or rules.lifecycle)
+    if rules:
+        await _delete_with_rules(call, marker, rules, needs_marker=needs_marker)
     else:
-        await _delete_marker(call, marker)
-    with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
+        await _delete_marker(call, marker, needs_marker=needs_marker)
+    # Only a policy keeps the bucket in existence. After a VersionError, another request has deleted or changed it.
+    with suppress(VersionError if has_policy else ClientError):
         if settings:  # This comes last, so that a bucket that isn't empty stays public throughout.
             await upstream.change(SetBucket(name, settings.checksum, NO_SETTINGS.encoded))
     with suppress(ClientError):
@@ -314,13 +300,18 @@ def _not_empty(call: S3Call, advice: str = "") -> S3Error:
     )
 
 
-async def _delete_marker(call: S3Call, marker: File | None) -> None:
-    """Delete the marker, which has just been looked up, if it is the bucket's only file. Raises S3Error."""
+async def _delete_marker(call: S3Call, marker: File | None, *, needs_marker: bool) -> None:
+    """Delete the marker, which has just been looked up, if it is the bucket's only file. Raises S3Error.
+
+    ``needs_marker`` says that the bucket wouldn't exist without any file.
+    """
     target = call.target
     for _ in attempts():
         if marker is None:
             if not await call.files(ListFiles(target.marker, limit=1)):
-                raise target.no_such_bucket()
+                if needs_marker:
+                    raise target.no_such_bucket()
+                return
         elif not marker.size:
             with suppress(NoSuchFileError, VersionError):
                 await call.commit(Delete(target.marker, marker.version), CheckPrefix(target.marker, has_files=False))
@@ -331,20 +322,20 @@ async def _delete_marker(call: S3Call, marker: File | None) -> None:
         marker = await call.lookup(target.marker)
 
 
-async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRules) -> None:
+async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRules, *, needs_marker: bool) -> None:
     """Delete a bucket that has no versions, and its own rules, which a new bucket of this name must not inherit."""
     name = call.target.marker
     upstream = call.sender.upstream
     if await call.has_versions(name):
         raise _not_empty(call, ". Delete all versions and delete markers first.")
-    if marker is None:
+    if marker is None and needs_marker:
         raise call.target.no_such_bucket()
     own = [rule for prefix, rule in rules.by_prefix.items() if prefix.startswith(name)]
     if own or rules.lifecycle:
         # This comes first because it needs an admin, and because leftover rules would delete a new bucket's objects.
         await upstream.change(SetLifecycle(name, b""))
     try:
-        await _delete_marker(call, marker)
+        await _delete_marker(call, marker, needs_marker=needs_marker)
     except (S3Error, BadRequestError, NotAppliedError) as error:
         is_gone = isinstance(error, S3Error) and error.code == "NoSuchBucket"
         if rules.lifecycle and not is_gone:

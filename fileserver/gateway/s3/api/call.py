@@ -25,7 +25,7 @@ from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.health.status import MemberStatus
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetBucket, GetStatus, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
-from fileserver.model.s3.buckets import BucketSettings, bucket_of
+from fileserver.model.s3.buckets import POLICY, BucketSettings, bucket_of, is_bucket
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -214,14 +214,18 @@ class S3Call:
         query = ListAllVersions(1, prefix=marker, start=marker, before=1)
         return bool(versions_in(await self.sender.upstream.call(query)))
 
-    async def outlasts_its_files(self, location: Location) -> bool:
-        """Return whether a bucket has its own rule and versions, so that it exists even after ``rm -r``."""
-        return location.marker in (await self.rules(location)).by_prefix and await self.has_versions(location.marker)
+    async def has_lasting_settings(self, location: Location) -> bool:
+        """Return whether a bucket has a policy or lifecycle rules, with which it exists until it is deleted."""
+        if not is_bucket(location.marker):
+            return False
+        settings = await self.sender.upstream.ask(GetBucket(location.marker, is_for_gateway=True), BucketSettings)
+        return POLICY in settings.documents or bool((await self.rules(location)).lifecycle)
 
-    async def buckets_with_rules(self) -> list[Name]:
-        """Return the markers of the buckets that have their own rule. See `rules` for when to call this."""
-        prefixes = (await self._rule_cache.get(self.sender, b"")).by_prefix
-        return [prefix for prefix in prefixes if prefix.endswith(b"/") and prefix.count(b"/") == 1]
+    async def outlasts_its_files(self, location: Location) -> bool:
+        """Return whether a bucket exists even after ``rm -r``, through its settings, or its own rule and versions."""
+        if await self.has_lasting_settings(location):
+            return True
+        return location.marker in (await self.rules(location)).by_prefix and await self.has_versions(location.marker)
 
     async def keep_bucket(self) -> None:
         """Give the target's bucket a marker if it exists, so that it outlasts its contents. This is only an attempt."""

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import attrs
 
-from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.errors import DeniedError, NoSuchFileError, VersionError
 from fileserver.gateway.http import conditions as http
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3 import minio_extensions
@@ -126,31 +126,39 @@ async def write_conditionally(
     """
     target = call.target
     conditions = Conditions.of(call.request.headers)
-    fixed_checks: Checks = (CheckPrefix(target.marker, has_files=True),)
+    bucket_checks: Checks = (CheckPrefix(target.marker, has_files=True),)
+    fixed_checks: Checks = ()
     if protection is not None:
         fixed_checks += (await object_lock.protection_for(call, protection),)
     for _ in attempts():
-        checks = fixed_checks
+        checks = bucket_checks + fixed_checks
         if conditions is not None:
             checks += (Check(target.name, await _required_version(call, conditions)),)
         try:
             return await write(checks)
         except NoSuchFileError as error:
-            if error.escaped_name.encode() == target.marker:
-                await _recreate_marker(call)
+            if error.escaped_name.encode() == target.marker and not await _recreate_marker(call):
+                bucket_checks = ()
         except VersionError as error:
             if conditions == _ONLY_IF_NEW and error.escaped_name.encode() == target.name:
                 raise failed("If-None-Match") from None
     raise AssertionError("the last attempt raises an error")
 
 
-async def _recreate_marker(call: S3Call) -> None:
-    """Give a marker to a bucket of which only versions are left. Raises NoSuchBucket for other missing buckets."""
+async def _recreate_marker(call: S3Call) -> bool:
+    """Give a marker to a bucket that has outlasted its files. Raises NoSuchBucket for other missing buckets.
+
+    Return False if the user may not write the marker, which mustn't keep it from writing its own part of the bucket.
+    """
     target = call.target
     if not await call.outlasts_its_files(target):
         raise target.no_such_bucket()
-    with suppress(VersionError):  # Another request was faster.
-        await call.commit(Cas(target.marker, b"", 0))
+    try:
+        with suppress(VersionError):  # Another request was faster.
+            await call.commit(Cas(target.marker, b"", 0))
+    except DeniedError:
+        return False
+    return True
 
 
 async def _required_version(call: S3Call, conditions: Conditions) -> int:

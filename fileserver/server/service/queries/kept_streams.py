@@ -36,6 +36,7 @@ from fileserver.model.queries import (
     PreviewRule,
     PreviewUndo,
 )
+from fileserver.model.s3.buckets import POLICY, BucketSettings
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.fates import Fates, has_fates
 from fileserver.store.queries.listings import all_versions, net_versions, readable_versions
@@ -49,6 +50,8 @@ from fileserver.store.store import Store
 
 Pages: TypeAlias = Generator[StreamItem | None, None, StreamItem | Error | None]
 """Returns the last item of the reply, unless that is its end."""
+_HIDDEN_POLICY: Final = BucketSettings({POLICY: ""})
+"""Shows that a bucket has a policy, and so exists, to a user for whom that policy makes nothing public."""
 _STEPS: Final = 40
 """How many versions, names or rules a page looks at, if its slice of time allows."""
 _STEP_COST: Final = 10 * ITEM_COST
@@ -247,7 +250,7 @@ class KeptStreams:
         public = sorted(
             (bucket, own)
             for bucket, own in settings.items()
-            if (own.public or own.public_files) and self._may_see(bucket)
+            if (own.public or own.public_files or POLICY in own.documents) and self._may_see(bucket)
         )
         while some := self._scheduler.take(rules, _STEPS):
             self._charge(2 * len(some))
@@ -261,6 +264,8 @@ class KeptStreams:
             self._charge(len(opened.public) + len(opened.public_files))
             visible = opened.visible_with(rights)
             buckets = {bucket: visible.summary()} if visible else {}
+            if not visible and POLICY in opened.documents:
+                buckets = {bucket: _HIDDEN_POLICY}
             yield RulePage(RuleSet(buckets=buckets))  # Even an empty page lets other connections have their turns.
         return None
 

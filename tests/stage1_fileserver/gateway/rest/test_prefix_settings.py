@@ -1,9 +1,10 @@
-"""The settings of buckets at a glance, new buckets, and what a moved folder leaves behind."""
+"""The settings of buckets at a glance, emptied buckets, and what a moved folder leaves behind."""
 
 import json
 import os
 import subprocess
 import sys
+from functools import partial
 from urllib.parse import urlencode
 
 import pytest
@@ -24,7 +25,7 @@ PLAIN = {
     "expiring": False,
     "quota": None,
 }
-BOTH = "the bucket policy and the lifecycle rules"
+REMAINS = b"remains with its policy and lifecycle rules"
 CORS = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
 
 
@@ -158,66 +159,78 @@ def test_creating_a_bucket(site):
         assert site.ask("PUT", f"/buckets/{name}").status == 400
 
 
-def test_a_new_bucket_does_not_inherit_the_policy_of_a_deleted_one(site):
-    site.create_public_and_expiring("reused")
-    site.root.delete_all("reused/")
-    assert site.ask("PUT", "/buckets/reused", "writer").status == 403
-    created = site.ask("PUT", "/buckets/reused")
-    assert (created.status, created.json) == (201, {"removed": BOTH})
-    assert "reused/" not in site.settings()
+def allow_root(s3, bucket):
+    principal = {"AWS": "arn:aws:iam::000000000000:root"}
+    statement = {"Effect": "Allow", "Principal": principal, "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
 
 
-def test_create_bucket_says_what_it_has_removed(site):
-    def create():
-        return site.s3.create_bucket(Bucket="again")["ResponseMetadata"]["HTTPHeaders"].get("x-quintet-removed")
+@pytest.mark.parametrize("bucket", ["public", "private", "expiring"])
+def test_a_bucket_with_settings_exists_until_it_is_deleted(site, bucket):
+    def listings():
+        in_s3 = [each["Name"] for each in s3.list_buckets()["Buckets"]]
+        return in_s3.count(bucket), site.ask("GET", "/buckets").json["buckets"].count(f"{bucket}/")
 
-    site.create_public_and_expiring("again")
-    assert create() is None
-    site.root.delete_all("again/")
-    assert create() == f"{BOTH} of an earlier bucket"
-    assert "again/" not in site.settings()
-
-
-def test_create_bucket_does_not_publish_a_deleted_bucket_again_because_it_has_versions(site):
-    site.create_public_and_expiring("kept")
-    site.root.keep("kept/", days=7)
-    site.root.write("kept/old", "1")
-    site.root.delete_all("kept/")
-    headers = site.s3.create_bucket(Bucket="kept")["ResponseMetadata"]["HTTPHeaders"]
-    assert headers.get("x-quintet-removed") == f"{BOTH} of an earlier bucket"
-    settings = site.settings()["kept/"]
-    assert (settings["public"], settings["expiring"]) == (PLAIN["public"], False)
-    assert site.s3.list_object_versions(Bucket="kept", Prefix="old")["Versions"]
-
-
-@pytest.mark.parametrize(("user", "folder"), [("root", "first"), ("owner", "second/inner")])
-def test_mkdir_removes_the_policy_and_the_lifecycle_rules_of_a_deleted_bucket(site, user, folder):
-    bucket = folder.partition("/")[0]
-    site.create_public_and_expiring(bucket)
-    if user == "owner":
-        site.tokens[user] = site.root.users.add(user, admin=[f"{bucket}/"])
-    assert invoke(*site.fs(user), "mkdir", "-p", bucket, f"{bucket}/other").stderr == b""
-    removal = invoke(*site.fs("writer"), "rm", "-r", bucket)
-    assert (removal.returncode, BOTH in removal.stderr.decode()) == (0, True)
-
-    refusal = invoke(*site.fs("writer"), "mkdir", folder)
-    assert refusal.returncode != 0
-    assert f"would inherit {BOTH}" in refusal.stderr.decode()
+    s3 = site.s3
+    s3.create_bucket(Bucket=bucket)
+    {"public": make_public, "private": allow_root, "expiring": partial(expire, prefix="")}[bucket](s3, bucket)
+    for _ in range(2):
+        assert listings() == (1, 1)
+        s3.put_object(Bucket=bucket, Key="a", Body=b"")
+        assert b"remains" in invoke(*site.fs("writer"), "rm", "-r", bucket).stdout
+    assert listings() == (1, 1)
+    assert f"{bucket}/" not in site.ask("GET", "/buckets", "anna").json["buckets"]
+    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+    with pytest.raises(s3.exceptions.BucketAlreadyOwnedByYou):
+        s3.create_bucket(Bucket=bucket)
+    assert site.ask("PUT", f"/buckets/{bucket}").status == 409
+    assert site.ask("DELETE", f"/buckets/{bucket}", "writer").status == 403
     assert not site.root.list(f"{bucket}/")
-    assert site.settings()[f"{bucket}/"] == PLAIN | {"public": "all", "expiring": True}
 
-    done = invoke(*site.fs(user), "mkdir", folder)
-    assert (done.returncode, f"removed {BOTH}" in done.stderr.decode()) == (0, True)
-    assert site.root.exists(f"{folder}/")
+    assert site.ask("DELETE", f"/buckets/{bucket}").status == 204
+    assert listings() == (0, 0)
+    assert site.ask("DELETE", f"/buckets/{bucket}").status == 404
+    assert site.ask("PUT", f"/buckets/{bucket}", "writer").status == 201
     assert f"{bucket}/" not in site.settings()
 
 
-def test_mkdir_does_not_take_a_bucket_for_deleted_because_its_files_are_hidden(site):
-    site.create_public_and_expiring("shared")
-    site.tokens["tenant"] = site.root.users.add("tenant", admin=["shared/tenant/"])
-    done = invoke(*site.fs("tenant"), "mkdir", "shared/tenant")
-    assert (done.returncode, done.stderr) == (0, b"")
-    assert site.settings()["shared/"] == PLAIN | {"public": "all", "expiring": True}
+@pytest.mark.parametrize("size_bytes", [1, 6 << 20])
+@pytest.mark.parametrize("folder", ["", "own/"])
+def test_a_writer_uploads_to_a_bucket_that_has_only_settings(site, folder, size_bytes):
+    bucket = f"uploads-{len(folder)}-{size_bytes}"
+    site.create_public_and_expiring(bucket)
+    site.root.delete_all(f"{bucket}/")
+    site.root.users.add(bucket, write=[f"{bucket}/{folder}"])
+    with s3_client(site.server.address(port="s3").port, bucket, site.root.users.new_key(bucket)) as s3:
+        s3.put_object(Bucket=bucket, Key="own/a", Body=bytes(size_bytes))
+    assert site.root.stat(f"{bucket}/own/a").size_bytes == size_bytes
+    site.root.users.remove(bucket)
+
+
+def test_create_bucket_removes_no_settings(site):
+    site.s3.create_bucket(Bucket="again")
+    site.s3.put_bucket_cors(Bucket="again", CORSConfiguration=CORS)
+    site.root.delete_all("again/")
+    site.s3.create_bucket(Bucket="again", ObjectOwnership="BucketOwnerEnforced")
+    assert site.s3.get_bucket_cors(Bucket="again")["CORSRules"] == CORS["CORSRules"]
+    assert site.s3.get_bucket_ownership_controls(Bucket="again")["OwnershipControls"]["Rules"]
+
+
+@pytest.mark.parametrize(
+    ("bucket", "script"),
+    [
+        ("redeployed", ["rm -r redeployed/", "mkdir redeployed", "cp -r staged/ redeployed/"]),
+        ("swapped", ["mv swapped retired", "mv staged swapped", "rm -r retired"]),
+    ],
+)
+def test_a_deploy_keeps_the_settings_and_gets_no_warning(site, bucket, script):
+    site.create_public_and_expiring(bucket)
+    site.root.write("staged/index.html", "new")
+    results = [invoke(*site.fs("writer"), *line.split()) for line in script]
+    assert [(each.returncode, each.stderr) for each in results] == [(0, b"")] * len(script)
+    assert [REMAINS in each.stdout for each in results] == [True, False, False]
+    assert site.root.read(f"{bucket}/index.html").text == "new"
+    assert site.settings()[f"{bucket}/"] == PLAIN | {"public": "all", "expiring": True}
 
 
 LOCKED = "the locked retention rule for backups/ (30 days)"
@@ -299,7 +312,7 @@ def test_mv_asks_a_person_before_it_publishes_a_folder_but_lets_a_script_deploy(
     assert (status, WWW in shown, "nothing was changed" in shown) == (2, True, True)
     for source, target in ("site/www/", "replaced/"), ("build/", "site/www/"):
         done = invoke(*site.fs("writer"), "mv", source, target)
-        assert (done.returncode, WWW in done.stderr.decode()) == (0, True)
+        assert (done.returncode, done.stderr) == (0, b"")
     assert site.root.read("site/www/index").text == "build/index"
     assert site.settings()["site/"]["public"] == "some"
 

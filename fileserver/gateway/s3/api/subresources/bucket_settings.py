@@ -41,7 +41,7 @@ async def delete_document(
     """Answer a request such as DeleteBucketPolicy. If the document isn't set, it changes nothing and needs no admin."""
     await call.sender.upstream.call(MayWrite(call.target.marker))
     if name in (await call.settings()).documents:
-        await _replace_settings(call, partial(replaced, name, None))  # Also if it has outlasted the bucket's files.
+        await _replace_settings(call, partial(replaced, name, None))  # Also if the bucket is gone.
     else:
         await call.require_bucket(call.target)
     return Response(204)

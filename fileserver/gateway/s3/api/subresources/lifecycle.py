@@ -86,7 +86,7 @@ async def put_lifecycle(call: S3Call) -> Response:
 async def delete_lifecycle(call: S3Call) -> Response:
     """Answer DeleteBucketLifecycle. If there are no rules, it changes nothing and so needs no admin."""
     await call.sender.upstream.call(MayWrite(call.target.marker))
-    if (await call.rules(call.target)).lifecycle:  # Also if the rules have outlasted the bucket's files.
+    if (await call.rules(call.target)).lifecycle:
         await call.sender.upstream.change(SetLifecycle(call.target.marker, b""))
     else:
         await call.require_bucket(call.target)

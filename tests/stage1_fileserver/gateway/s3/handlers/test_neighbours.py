@@ -50,6 +50,9 @@ def test_a_new_bucket_inherits_no_lifecycle_rules(files, bucket):
     bucket.create_bucket()
     assert bucket.get_bucket_lifecycle_configuration()["Rules"]
     files.delete_all(f"{bucket.name}/")
+    assert error_of(bucket.create_bucket) == "BucketAlreadyOwnedByYou"
+    assert bucket.get_bucket_lifecycle_configuration()["Rules"]
+    bucket.delete_bucket()
     bucket.create_bucket()
     assert error_of(bucket.get_bucket_lifecycle_configuration) == "NoSuchLifecycleConfiguration"
 

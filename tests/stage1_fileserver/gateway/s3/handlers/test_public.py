@@ -320,8 +320,10 @@ def test_a_new_bucket_inherits_no_settings(files, bucket, anna, status):
     assert status("") == 403
     bucket.allow(listing(bucket.name))
     files.delete(f"{bucket.name}/")
-    assert error_of(writer.create_bucket) == DENIED
-    bucket.create_bucket()
+    assert error_of(writer.create_bucket) == error_of(bucket.create_bucket) == "BucketAlreadyOwnedByYou"
+    assert (error_of(writer.delete_bucket), status("")) == (DENIED, 200)
+    bucket.delete_bucket()
+    writer.create_bucket()
     assert status("") == 403
 
 
