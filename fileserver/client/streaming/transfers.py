@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from io import BytesIO
@@ -23,7 +23,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.streaming.local_file import FileReader, FileWriter, Readable, Writable
 from fileserver.model.answers import Contents, Excerpt
-from fileserver.model.commands import Append, Cas, Command, Patch, Proposal, Write
+from fileserver.model.commands import Append, Cas, Command, Patch, Proposal, TransactionCommand, Write
 from fileserver.model.files import File
 from fileserver.model.queries import Read, ReadRange
 from fileserver.model.values import replace
@@ -41,25 +41,28 @@ class UploadSource(Protocol):
         """Return the piece at an offset: at least one byte, and none beyond the size. Raises OSError."""
 
 
-async def upload(session: Session, command: Write | Cas | Append | Patch, file: Readable) -> Reply:
-    """Send a command with the content of a file, from its position to its end."""
+async def upload(
+    session: Session, command: Write | Cas | Append | Patch, file: Readable, before: Sequence[TransactionCommand] = ()
+) -> Reply:
+    """Send a command with the content of a file, from its position to its end, in one transaction with ``before``."""
+    proposal = Proposal((*before, command), is_transaction=bool(before))
     reader = FileReader(session.driver, file)
     piece = await reader.read_next(LONG_BYTES)
     if not piece:
         await refuse_exhausted(command, file, reader)
     if len(piece) < LONG_BYTES:
-        return await session.call(Proposal((replace(command, content=piece),)))
+        return await session.call(Proposal((*before, replace(command, content=piece)), is_transaction=bool(before)))
     if await reader.measure(len(piece)):
-        return await upload_from(session, Proposal((command,)), reader)
+        return await upload_from(session, proposal, reader)
     try:
-        with await session.upload((command,), None) as only_attempt:
+        with await session.upload((*before, command), None) as only_attempt:
             while piece:
                 await only_attempt.send(piece)
                 piece = await reader.read_next(_FILE_IO_BYTES)
             return await only_attempt.commit()
     except ClientError as error:
         error.args = _without_transaction(error)
-        raise name_file(error, Proposal((command,))) from error.__cause__
+        raise name_file(error, proposal) from error.__cause__
 
 
 async def refuse_exhausted(command: Command, file: Readable, reader: FileReader) -> None:

@@ -6,7 +6,7 @@ import errno
 import os
 import stat
 from contextlib import suppress
-from io import FileIO
+from io import BytesIO, FileIO
 from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError, VersionError
@@ -48,11 +48,15 @@ from fileserver.model.attributes.metadata import (
 from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of
-from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, has_magic_number
+from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, has_magic_number, journals_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
 _IS_LOCK: Final = "the cluster has a lock of this name; remove or exclude the local file"
+_DATABASE_CHANGED: Final = (
+    "the SQLite database has changed during the upload, so the stored copy may be corrupt; "
+    "stop the program that writes it, and run the command again"
+)
 
 
 class Put:
@@ -70,8 +74,10 @@ class Put:
         self._accepted: list[bytes] = []
         self._extras: list[bytes] = []
         self._is_complete = True
-        self._stored: Final[set[bytes]] = set()
-        """The files that were uploaded."""
+        self._stale_journals: dict[bytes, RemoteFile] = {}
+        """What is deleted in the transaction that replaces its database."""
+        self._database_parts: set[bytes] = set()
+        """The local journals, and their databases."""
 
     async def prepare(self) -> None:
         """List both sides, and refuse mistakes. This changes nothing. Raises ClientError and OSError."""
@@ -80,6 +86,10 @@ class Put:
         tree = transfer.local_files()
         self._local = tree.files
         self._remote = await transfer.remote_files()
+        if self._rules.exclusions.patterns:
+            from fileserver.client.transfer.databases import exclude_companions  # noqa: PLC0415 - few runs need it
+
+            await exclude_companions(transfer, tree, self._remote)
         refused = self._refused(tree)
         extra = self._extra(refused) if self._rules.deletes else []
         refused |= await self._conflicts({*extra})
@@ -98,7 +108,7 @@ class Put:
         confirm_flattening(transfer, name, tree.files, doomed, is_put=True)
         self._refusals = refused
         self._accepted = accepted
-        self._extras = extra
+        self._extras = [path for path in extra if path not in self._stale_journals]
         self._is_complete = is_complete
 
     async def run(self) -> None:
@@ -115,13 +125,10 @@ class Put:
         directories = {path: 0 for path in accepted if is_directory(path) and self._needs_marker(path)}
         is_complete &= await for_each(directories, self._put_directory, self._report)
         sizes = {path: self._local[path].size_bytes for path in accepted if not is_directory(path)}
-        is_complete &= await for_each(sizes, self._put_file, self._report)
+        is_complete &= await for_each(sizes, self._put_and_check, self._report)
         # After a failure, an extra file may be the only copy of one that was renamed.
         if extra and not is_complete:
-            stale = [*filter(self._is_stale_journal, sorted(journals_among(extra)))]
-            await for_each(dict.fromkeys(stale, 0), self._delete, self._report)
-            what = "nothing but stale SQLite journals" if stale else "nothing"
-            self._report.failed(b"", f"{what} was deleted, because some files couldn't be uploaded")
+            self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
         elif extra:
             # Folders go last, for the same reason as above.
             files = [path for path in extra if not is_directory(path)]
@@ -141,13 +148,16 @@ class Put:
 
         source = local_side(transfer, (*tree.files, *tree.excluded))
         await check_source(source, targets)
-        removed = {*map(transfer.remote_path, extra)}
-        await check_target(source, remote_side(transfer, self._remote), origins, removed, is_unchanged)
+        target = remote_side(transfer, self._remote)
+        suspects = [each for each in target.journals if each not in origins and database_of(each) in origins]
+        if present := [journal for journal, head in (await target.read_heads(suspects)).items() if head]:
+            from fileserver.client.transfer.databases import find_stale_journals  # noqa: PLC0415 - few runs need it
 
-    def _is_stale_journal(self, journal: bytes) -> bool:
-        """Return whether an extra file would corrupt a database that has just been uploaded."""
-        database = database_of(journal)
-        return database in self._stored and has_magic_number(self._transfer.directory.head_of(database, MAGIC_BYTES))
+            self._stale_journals = await find_stale_journals(transfer, present, origins, is_unchanged)
+        removed = {*map(transfer.remote_path, (*extra, *self._stale_journals))}
+        await check_target(source, target, origins, removed, is_unchanged)
+        journals = {path for path in journals_among(targets) if database_of(path) in targets}
+        self._database_parts = journals | {*map(database_of, journals)}
 
     def _refused(self, tree: Tree) -> dict[bytes, str]:
         """Return why local files can't be read or stored."""
@@ -266,6 +276,17 @@ class Put:
             await self._write(path, b"", local, Digests(STORED))
         self._report.changed("put", path, 0)
 
+    async def _put_and_check(self, path: bytes, meter: Meter) -> None:
+        await self._put_file(path, meter)
+        if path not in self._database_parts:
+            return
+        # After a checkpoint, the journal that was read no longer fits the database that was read.
+        directory = self._transfer.directory
+        database = database_of(path)
+        has_changed = directory.find(database) != self._local[database]
+        if has_changed and has_magic_number(directory.head_of(database, MAGIC_BYTES)):
+            raise OSError(errno.EBUSY, _DATABASE_CHANGED)
+
     async def _put_file(self, path: bytes, meter: Meter) -> None:
         directory = self._transfer.directory
         local = self._local[path]
@@ -288,7 +309,8 @@ class Put:
                 else:
                     await self._write(path, source, local, await Digests(STORED).add_file(file, local.size_bytes))
         self._report.changed("put", path, local.size_bytes)
-        self._stored.add(path)
+        for journal, stale in self._stale_journals_of(path).items():
+            self._report.changed("delete", journal, stale.size_bytes)
 
     async def _keep(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
         """Return whether the cluster has the right content. If so, correct the metadata and report the file."""
@@ -344,6 +366,8 @@ class Put:
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
         client = transfer.client
         name = name_of(remote_path)
+        if await self._replace_with_journals(path, content, attributes):
+            return
         version: int | None = remote.version if remote else 0
         while version is not None:  # The condition spares a lock that was taken since the listing.
             with suppress(VersionError, NoSuchFileError):
@@ -356,6 +380,26 @@ class Put:
                 content.seek(0)
             version = None if now.names else 0  # Somebody who writes data here could outrun every further condition.
         await client.write(name, content, attributes=attributes)
+
+    async def _replace_with_journals(self, path: bytes, content: bytes | _Source, attributes: dict[str, str]) -> bool:
+        """Write a database and delete its stale journals at one instant. Return False if the file has none."""
+        journals = self._stale_journals_of(path).values()
+        if not journals:
+            return False
+        remote = self._remote.files.get(path)
+        name = name_of(self._transfer.remote_path(path))
+        file = BytesIO(content) if isinstance(content, bytes) else content
+        try:
+            await self._transfer.client.replace_database(
+                name, remote.version if remote else 0, file, attributes, journals
+            )
+        except (VersionError, NoSuchFileError):
+            raise OSError(errno.EBUSY, "somebody has just changed the cluster's database or its journal") from None
+        return True
+
+    def _stale_journals_of(self, database: bytes) -> dict[bytes, RemoteFile]:
+        stale = self._stale_journals
+        return {path: stale[path] for path in journals_of(database) if path in stale} if stale else {}
 
     async def _delete(self, path: bytes, _: Meter) -> None:
         remote = self._remote.files[path]

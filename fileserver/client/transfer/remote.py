@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import stat
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import NamedTuple
 
-from fileserver.client.arguments import attributes_command
+from fileserver.client.arguments import attributes_command, cas_command
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
 from fileserver.client.history.log import read_log
 from fileserver.client.history.past import locate
@@ -17,9 +17,11 @@ from fileserver.client.results import Instant
 from fileserver.client.selection.clashes import existing
 from fileserver.client.selection.paths import is_directory
 from fileserver.client.session import Session
+from fileserver.client.streaming.local_file import Readable
+from fileserver.client.streaming.transfers import upload
 from fileserver.client.transfer.checksums import Checksum, checksum_in
 from fileserver.model.attributes.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
-from fileserver.model.commands import Check, Proposal
+from fileserver.model.commands import Check, CheckUnlocked, Delete, Proposal
 from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import is_too_long, name_of, path_of
@@ -102,6 +104,14 @@ class Remote(Operations):
         except (VersionError, NoSuchFileError, BadRequestError):
             return False
         return True
+
+    async def replace_database(
+        self, name: Name, version: int, content: Readable, attributes: Mapping[str, str], journals: Iterable[RemoteFile]
+    ) -> None:
+        """Replace a database that no mount has locked, and delete its journals, if all still have their versions."""
+        deletions = [Delete(journal.name, journal.version) for journal in journals]
+        command = cas_command(name, version, b"", 0, attributes, keep_expiry=False)
+        await upload(self.session, command, content, [CheckUnlocked(name), *deletions])
 
     async def go_back(self, path: bytes, at: int | datetime, *, skips_unknown: bool) -> bytes | None:
         """Show an instant of the past from now on. Return the file that had a path then, or else the folder."""

@@ -16,6 +16,7 @@ from fileserver.client.transfer.remote import Remote, RemoteFile, remote_file
 from fileserver.client.transfer.report import Report
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of, path_of
+from fileserver.model.sqlite_files import database_of
 
 
 @attrs.frozen
@@ -69,6 +70,8 @@ class Transfer:
     def remote_path(self, path: bytes) -> bytes:
         """Return the whole remote path for a relative one."""
         root = self.root_of(path)
+        if root not in self.roots:  # The journal of a single database follows it to its new name.
+            root = database_of(root)
         return self.roots.get(root, root) + path[len(root) :]
 
     def whole_paths(self, path: bytes, *, is_put: bool) -> tuple[bytes, bytes]:

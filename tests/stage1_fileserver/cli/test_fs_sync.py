@@ -13,12 +13,16 @@ import subprocess
 import zlib
 from base64 import b64encode
 from contextlib import closing
+from io import FileIO
 from pathlib import Path
 
 import anycrc
 import pytest
 
 from fileserver.client import Client, DataLossError, SplitDatabaseError
+from fileserver.client.session import run
+from fileserver.client.transfer.local import Directory
+from fileserver.model.commands import Proposal, SetLease, SetLocks
 from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     FILE_BYTES_MAX,
     changes,
@@ -76,13 +80,13 @@ def databases(fs: Run) -> None:
 @pytest.mark.usefixtures("databases")
 def test_a_database_is_never_separated_from_its_journal(fs: Run, client: Client) -> None:
     at_target = (
-        *("put bare/db t/old/db", "put new/other t/old/db", "put new/other bare/db t/old/", "put bare t/old/"),
-        *("put bare t/old/ --delete --exclude *-wal", "put bare t/old/ --delete --exclude db", "put bare t/old/ -n"),
+        *("put bare/db t/old/db --exclude *-wal", "put bare t/old/ --exclude *-wal -n"),
+        "put bare t/old/ --delete --exclude *-wal",
         *("get t/bare/db old/db", "get t/bare/ old", "get t/bare/ old --delete --exclude *-wal"),
         *("cp t/bare/db t/old/db", "cp -r t/bare/ t/old", "mv t/bare/db t/old/", "mv t/bare/ t/old"),
     )
     at_source = (
-        *("put pair/db t/x", "put pair/db-wal t/x", "put pair t/x/ --exclude *-wal", "put pair t/x/ --exclude db"),
+        *("put pair/db t/x", "put pair/db-wal t/x", "put pair t/x/ --exclude *-wal"),
         *("get t/pair/db x", "get t/pair/db-wal x", "get t/pair/ x --exclude *-wal"),
         *("cp t/pair/db t/x", "mv t/pair/db t/x", "mv t/pair/db-wal t/x"),
     )
@@ -97,6 +101,62 @@ def test_a_database_is_never_separated_from_its_journal(fs: Run, client: Client)
         before[1],
     )
     assert not Path("x").exists()
+
+
+@pytest.mark.usefixtures("databases")
+@pytest.mark.parametrize("size_bytes", [4, 3 << 20])
+@pytest.mark.parametrize("command", ["bare t/old/", "bare t/old/ --delete", "bare/db t/old/", "renamed t/old/db"])
+def test_put_replaces_a_database_together_with_its_old_journal(
+    fs: Run, client: Client, command: str, size_bytes: int
+) -> None:
+    content = DATABASE + bytes(size_bytes)
+    make_files(Path(), {"bare/db": content, "renamed": content})
+    for options in (["--dry-run"], []):
+        assert client.exists("t/old/db-wal")
+        done = changes(fs("put", *command.split(), "--json", *options))
+        assert (done.count("put t/old/db"), done.count("delete t/old/db-wal")) == (1, 1)
+    assert (client.read("t/old/db").content, client.exists("t/old/db-wal")) == (content, False)
+    assert client.exists("t/old/notes-journal") == ("--delete" not in command)
+
+
+def test_put_spares_the_journal_of_a_database_that_a_mount_has_locked(tmp_path: Path) -> None:
+    lease = b"1:anna@laptop"
+    with server_without_raft() as server, Client(server.servers) as client:
+        make_files(tmp_path, {"db": DATABASE + b"new", "other": b""})
+        version = client.write("t/db", DATABASE + b"old")
+        client.write("t/db-wal", WAL)
+        for command in (SetLease(b"", lease, 60, True), SetLocks(b"t/db", version, lease, b"s0-1")):
+            run(client.session.call(Proposal((command,))))
+        done = invoke("fs", "--servers", server.servers[0], "put", str(tmp_path), "t/")
+        assert (done.returncode, b"anna@laptop" in done.stderr) == (3, True)
+        assert [each.path for each in client.list("t/")] == ["t/db", "t/db-wal"]
+
+
+@pytest.mark.usefixtures("databases")
+def test_put_excludes_the_journals_of_an_excluded_database(fs: Run, client: Client) -> None:
+    assert fs("put", "old", "t/x/", "--exclude", "db", "--exclude", "notes").returncode == 0
+    assert [each.path for each in client.list("t/x/")] == ["t/x/notes-journal"]
+    for source in ("bare", "pair"):
+        make_files(Path(source), {"other": b""})
+        assert fs("put", source, "t/old/", "--delete", "--exclude", "db").returncode == 0
+        assert client.read("t/old/db-wal").content == WAL
+
+
+def test_put_reports_a_checkpoint_between_a_journal_and_its_database(fs: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("app").mkdir()
+    with closing(sqlite3.connect("app/db", check_same_thread=False)) as program:
+        program.executescript("PRAGMA journal_mode=wal; CREATE TABLE t(x); INSERT INTO t VALUES (7)")
+        read = Directory.read
+
+        def read_after_checkpoint(directory: Directory, path: bytes) -> FileIO:
+            if path == b"db-wal":
+                program.execute("PRAGMA wal_checkpoint(PASSIVE)")
+            return read(directory, path)
+
+        monkeypatch.setattr(Directory, "read", read_after_checkpoint)
+        done = fs("put", "app", "t/")
+        assert (done.returncode, b"may be corrupt" in done.stderr) == (5, True)
+        assert fs("put", "app", "t/").returncode == 0
 
 
 @pytest.mark.parametrize("mode", ["wal", "persist"])
@@ -132,7 +192,7 @@ def test_python_does_not_separate_a_database_from_its_journal(client: Client) ->
         (client.rename, "t/bare/db", "t/old/db"),
         (client.rename_all, "t/bare/", "t/old/"),
         (client.rename_all, "t/pair/db-", "t/x-"),
-        (client.put, "bare", "t/old/"),
+        (client.put, "pair/db", "t/x"),
         (client.get, "t/pair/db", "x"),
     ):
         with pytest.raises(SplitDatabaseError):
