@@ -67,7 +67,7 @@ def move_or_copy(world, command, source, target):
 def remove(world, name):
     tree = world.visible
     folder = name if name in FOLDERS else f"{name}/"
-    names = tree.under(folder) if tree.has_folder(folder) else tree.files.keys() & {name}
+    names = tree.data_under(folder) if tree.has_folder(folder) else tree.files.keys() & {name}
     obstacle = "" if names or tree.has_folder(folder) else f"{name} doesn't exist"
     world.expect(world.fs("rm", "-r", world.top + name), Intent(dict.fromkeys(names), obstacle))
 

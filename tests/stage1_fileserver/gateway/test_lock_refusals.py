@@ -69,13 +69,21 @@ def test_python_raises_lock_held_error(client, held):
             change()
 
 
-@pytest.mark.parametrize(
-    "words", [("rm", "-r", "jobs/"), ("mv", "jobs/", "old/"), ("cp", "jobs/data", LOCK), ("delete", LOCK)]
-)
+@pytest.mark.parametrize("words", [("rm", LOCK), ("mv", "jobs/", "old/"), ("cp", "jobs/data", LOCK), ("delete", LOCK)])
 def test_fs_exits_with_3(server, client, held, words):
     result = invoke("fs", "--servers", server.servers[0], *words)
     assert (result.returncode, client.exists("jobs/data")) == (3, True)
     assert refusal(held).encode() in result.stderr
+
+
+@pytest.mark.usefixtures("held")
+def test_rm_skips_the_lock_in_a_folder(server, client):
+    command = "fs", "--servers", server.servers[0], "rm", "-r", "jobs/"
+    assert invoke(*command, "--dry-run").stdout == b"delete jobs/data\n"
+    for _ in range(2):
+        result = invoke(*command)
+        assert (result.returncode, result.stderr) == (0, b"")
+        assert [each.path for each in client.list("jobs/")] == [LOCK]
 
 
 def test_http_answers_409(web, held):

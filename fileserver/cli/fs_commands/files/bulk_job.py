@@ -21,12 +21,14 @@ from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
 from fileserver.client.errors import LockHeldError
+from fileserver.client.selection.choosing import select
 from fileserver.client.selection.nearby import Nearby, list_nearby
 from fileserver.client.selection.prefix_parts import deleting_parts
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
 from fileserver.model.errors import Reason
+from fileserver.model.locks.lock_marks import is_announcement
 from fileserver.model.names import path_of
 
 TRANSACTION_FILES: Final = 500
@@ -86,7 +88,9 @@ class BulkJob:
 
     def _execute(self, selections: Sequence[SelectedFiles]) -> None:
         if self._is_dry_run:
-            self._done.extend(pair for each in selections for pair in each.pairs())
+            for each in selections:
+                locks = self._locks_to_skip(each)
+                self._done.extend((name, new) for name, new in each.pairs() if name not in locks)
             return
         for are_folders, group in groupby(selections, attrgetter("is_folder")):
             if are_folders:
@@ -119,11 +123,24 @@ class BulkJob:
         pairs = [*selection.pairs()]
         try:
             self._change_folder(selection, pairs)
+        except LockHeldError:
+            locks = self._locks_to_skip(selection)
+            if not locks:
+                raise
+            done = {*self._done}
+            self._change_by_names([pair for pair in pairs if pair[0] not in locks and pair not in done])
         except ClientError as error:
             if error.reason is not Reason.ALLOWANCE_USED_UP:
                 raise
             warn(f"disk space is short, so the files in {selection.prefix.decode()} are done one at a time")
             self._change_singly(pairs)
+
+    def _locks_to_skip(self, selection: SelectedFiles) -> set[bytes]:
+        """Return the locks that ``rm -r`` leaves in a folder, with their queues. One may be the calling job's own."""
+        if self._action != "delete" or not selection.is_folder:
+            return set()
+        skipped = run(select(self._client.session, selection.prefix)).skipped
+        return {name for name, file in skipped.items() if not is_announcement(file)}
 
     def _change_folder(self, selection: SelectedFiles, pairs: Sequence[tuple[bytes, bytes]]) -> None:
         if self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:

@@ -28,7 +28,7 @@ def rm(
 
     rm -r test deletes the folder test/, never test2. A folder of up to 5,000 files is deleted atomically, and a larger
     one in batches. If the disk can't hold all the versions that a retention rule would keep, the files are deleted one
-    at a time, for as long as they fit.
+    at a time, for as long as they fit. Held locks stay, and the rest of their folder is deleted in batches.
     """
     with cluster.connected() as client:
         job = BulkJob(client, "delete", dry_run, as_json)
