@@ -50,6 +50,8 @@ def current_state(client: Client, prefix: Name) -> SavedPosition:
 
 def has_inherited_files(client: Client, prefix: Name) -> bool:
     """Return whether a prefix may have come from another cluster, with events that were still waiting there."""
+    if all(file.path.endswith("/") for file in client.scan(prefix)):  # Folders' markers cause no events.
+        return False
     status = status_in(run(client.session.call(GetStatus())))
     if status.last_restore or status.predecessors:
         return True

@@ -186,6 +186,17 @@ def test_a_restored_cluster_or_a_standby_needs_a_position(cluster, client, recei
         assert receiver.until("b/waiting") == [(CREATED, "b/waiting")]
 
 
+def test_an_empty_bucket_in_a_restored_cluster_needs_no_position(cluster, client, receiver, start, tmp_path):
+    client.write("b/", b"")
+    client.write("other/file", b"")
+    assert fs(cluster, "backup", tmp_path / "backup").returncode == 0
+    with testing.cluster() as other:
+        assert fs(other, "restore", tmp_path / "backup").returncode == 0
+        start(other)
+        assert fs(other, "write", "b/new", "x").returncode == 0
+        assert receiver.until("b/new") == [(CREATED, "b/new")]
+
+
 def test_parallel_delivery_fills_its_slots_and_passes_refused_files(cluster, client, receiver, start):
     together = threading.Barrier(16, timeout=30)
 
