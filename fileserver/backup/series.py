@@ -217,11 +217,9 @@ class Series:
         others = _of_other_clusters(members, saved.cluster, saved.dump.head.version)
         return [it for it in others if it.path != saved.path]
 
-    def _name_others(self, saved: Saved) -> None:
-        if others := self._others_than(saved, self._members()):
-            paths = ", ".join(sorted(str(it.path) for it in others))
-            why = "these backups may be of another cluster, so --keep neither counts nor removes them"
-            self._warn(f"warning: {why}: {paths}; remove them yourself once you no longer need them")
+    def of_other_clusters(self, saved: Saved) -> list[Path]:
+        """Return the backups that `prune_after` neither counts nor removes."""
+        return sorted(it.path for it in self._others_than(saved, self._members()))
 
     def recent(self, versions: range) -> Path | None:
         """Return the newest backup from the last day that has one of these versions. This needs no lock."""
@@ -273,7 +271,6 @@ class Series:
             self._point_to(path)
             is_latest_stale = had_latest and summary_of(self._directory / LATEST) != summary_of(path)
         saved = Saved(path, dump, writer.fetched_bytes, cluster, is_latest_stale, awaits_restore)
-        self._name_others(saved)
         if writer.copied:
             self._warn(f"unchanged files were copied, because hard links can't be made here: {writer.copied:,}")
         if writer.displaced:

@@ -158,7 +158,7 @@ def back_up_both_clusters(world, begins_here):
         result = world.fs("backup", "--into", series, "--keep", 1, "--then", command, on=cluster, user="admin")
         require(result.status == (PARTLY_DONE if command == "false" else 0), f"backup has ended with {result.status}")
         others = [path for name, path in newest.items() if name != cluster.name]
-        require(all(path.name in result.errors for path in others), "the other cluster's backup isn't named")
+        require(all(path.name.encode() in result.output for path in others), "the other cluster's backup isn't named")
         newest[cluster.name] = (series / "latest").resolve()
         require({*series.resolve().glob("2*")} == {*newest.values()}, "--keep has left the wrong backups")
     result = world.fs("restore", series / "latest", user="admin")

@@ -237,7 +237,7 @@ def test_a_repeated_service_changes_only_what_differs(make_machines):
     copy += " --to-ca /etc/standby.pem --follow --service"
 
     assert changes(machine, init)
-    assert "may be of another cluster" in machine.attempt(BACKUP).stderr
+    assert "may be of another cluster" in machine.attempt(BACKUP).stdout
     assert "no file's name begins with shop/" in machine.attempt(f"{copy} --json").stderr
     assert changes(machine, MOUNT)
     before = traces(machine), traces(standby)

@@ -1,5 +1,6 @@
 """``restore`` picks the right backup, and ``health`` repeats its advice until that has been followed."""
 
+import json
 import re
 from hashlib import sha256
 
@@ -46,6 +47,8 @@ def test_after_a_restore_the_job_goes_on_and_spares_the_old_backups(tmp_path, is
         later, said = zip(*(back_up(new, tmp_path) for _ in range(3)), strict=True)
         assert sorted(tmp_path.glob("2*")) == [*earlier, *later[1:]]
         assert all(str(path) in said[-1] for path in earlier)
+        nightly = invoke("fs", *options_for(new), "backup", "--into", tmp_path, "--keep", "2", "--json")
+        assert (json.loads(nightly.stdout)["others"], nightly.stderr) == ([*map(str, earlier)], b"")
 
         fs(new, "restore", latest, "--only", "shop/")
         assert "warning" not in fs(third, "restore", "--check", latest)

@@ -207,11 +207,17 @@ def _back_up_into(
                 failure, is_intact = run_in(saved, then, may_use_stdout=not as_json)
             if not failure:
                 _note(cluster, saved.dump)
+            others = [*map(str, series.of_other_clusters(saved))]
             if as_json:
-                more = {"error": failure} if failure else {}
+                more: dict[str, object] = {"error": failure} if failure else {}
+                if others:
+                    more["others"] = others
                 _print_as_json(str(saved.path), saved.dump, bar, new_bytes=saved.fetched_bytes, **more)
             else:
                 summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
+                if others:  # That is normal after a restore, so it is no warning.
+                    why = "these backups may be of another cluster, so --keep neither counts nor removes them"
+                    summary += f"; {why}: {', '.join(others)}"
                 print(one_line(summary, sys.stdout), flush=True)
             if failure:
                 warn(failure)
