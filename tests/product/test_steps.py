@@ -16,6 +16,18 @@ RARE_EXAMPLES = {
         call("change_domain", action="renew"),
         call("inspect_servers", command="verify"),
     ],
+    "put replaces a database whose journal only the cluster has": [
+        call("insert_row", journal="wal"),
+        call("write", way="fs", name="a/db-wal"),
+        call("write_locally", name="a/db"),
+        call("put_file", name="a/db"),
+    ],
+    "a mirrored folder loses its last file": [
+        call("write", way="fs", name="a/b"),
+        call("get", folder="a/", deletes=True, pattern=""),
+        call("remove", name="a/b"),
+        call("get", folder="a/", deletes=True, pattern=""),
+    ],
     "a signal arrives after a revert has removed its folder": [
         call("set_versioning", status="Enabled"),
         call("write", way="fs", name="a/b"),

@@ -1,6 +1,5 @@
 """The commands that work on many files: ``mv``, ``cp``, ``rm``, ``mkdir``, ``put`` and ``get``."""
 
-import json
 import os
 import shutil
 from pathlib import Path
@@ -112,6 +111,12 @@ def clear_locally(world):
     world.local.mkdir()
 
 
+def stale_journals(sent, local, remote):
+    """Return the journals that only the cluster has, and that ``put`` may delete together with their databases."""
+    journals = {f"{name}-wal" for name in sent} & remote.files.keys() - sent.keys()
+    return [*journals] if may_split_database(local, remote) else []
+
+
 @step("put", weight=3, folder=FOLDERS, deletes=(True, False), pattern=PATTERNS)
 def put(world, folder, deletes, pattern):
     local, remote = tree_at(world.local), world.visible
@@ -120,14 +125,15 @@ def put(world, folder, deletes, pattern):
     same = [name for name, file in remote.files.items() if name in sent and file.content == sent[name].content]
     sent |= {name: sent[name]._replace(tags=None, expires=None) for name in same}
     changes = dict.fromkeys(included(remote.data_under(folder), folder, pattern) if deletes else ()) | sent
+    stale = [name for name in stale_journals(sent, local, remote) if name not in changes]
     locks = [*filter(remote.has_lock, sent)]
     intent = Intent(
-        {name: file for name, file in changes.items() if name not in locks},
+        {name: file for name, file in changes.items() if name not in locks} | dict.fromkeys(stale),
         obstacle=f"{locks} are locks" if locks else "",
         may_fail=have_clash({*local.names(), *remote.names()}, near=folder)
         or bool(world.model.quotas)
         or may_split_database(local, remote),
-        optional=same,
+        optional=same + stale,
         goes_on=True,
     )
     options = *["--delete"] * deletes, *excluding(pattern)
@@ -145,15 +151,16 @@ def put_file(world, name, names_target):
     target = name if names_target else name[: name.rfind("/") + 1]
     same = [name] * (remote.files.get(name, File(None)).content == local.files[name].content)
     sent = local.files[name]._replace(tags=None, expires=None) if same else local.files[name]
-    intent = Intent({name: sent}, may_fail=bool(world.model.quotas) or may_split_database(local, remote), optional=same)
+    stale = stale_journals({name: sent}, local, remote)
+    may_fail = bool(world.model.quotas) or may_split_database(local, remote)
+    intent = Intent({name: sent} | dict.fromkeys(stale), may_fail=may_fail, optional=same + stale)
     result = world.fs("put", world.local / name, world.top + target)
     world.expect(result, Intent(obstacle=f"{name} is a lock") if remote.has_lock(name) else intent)
 
 
 def has_had_files(world, folder):
     """Return whether the history shows a deletion in a folder, which then still exists for ``get --delete``."""
-    log = world.fs("log", "--json", "--name", world.top + folder).output
-    return any(json.loads(line)["what"] in ("delete", "expire") for line in log.splitlines())
+    return any(change.what in ("delete", "expire") for change in world.admin(world.here).log(world.top + folder))
 
 
 def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False):
