@@ -2,10 +2,12 @@
 
 import json
 import os
+from unittest.mock import patch
 
 import pytest
 
 from fileserver.client import Client, ClientError
+from fileserver.client.undo import batches
 from fileserver.model.health.status import public_part
 from fileserver.testing import cluster
 from tests.support.programs import invoke
@@ -124,6 +126,18 @@ def test_the_days_are_shown_changed_with_consent_and_backed_up(client, fs, tmp_p
         assert invoke("fs", "--servers", new.servers[0], "restore", str(tmp_path / "backup")).returncode == 0
         net = restored.status()["safety_net"]
         assert (net["days"], net["versions"]) == (30, 0)
+
+
+def test_an_undo_that_a_quota_stops_says_to_raise_it(client, fs):
+    since = client.write("photos/old", bytes(1000)) + 1
+    client.copy("photos/old", "photos/new")
+    client.delete("photos/old")
+    client.users.set_quota("photos/", bytes_max=1500)
+    with patch.object(batches, "BATCH_FILES", 1):
+        assert b"raise the quota until it is done" in fs("undo", "photos/", "--since", since).stderr
+        client.users.set_quota("photos/", bytes_max=3000)
+        assert fs("undo", "photos/", "--since", since).returncode == 0
+    assert [each.path for each in client.list("photos/")] == ["photos/old"]
 
 
 def test_a_folder_can_be_left_out_without_any_rule(client, fs):

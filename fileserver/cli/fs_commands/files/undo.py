@@ -50,11 +50,16 @@ from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.batches import BATCH_FILES
 from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, UndoPlan, plan_undo
 from fileserver.host.process.exit_status import Exit
+from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.names import path_of, text_of
 from fileserver.protocol.fields import NOBODY
 
+_RAISE_QUOTA: Final = (
+    "an undo brings files back before it deletes their copies, so raise the quota until it is done, and don't delete "
+    "files in this folder: they may be the only copies"
+)
 _EXAMPLES: Final = """\b
 Examples:
   quintet-fs log photos/ --since 2h                     find the first bad change
@@ -231,6 +236,11 @@ def _run(client: Client, job: Undo, name: Name) -> None:
         warn("interrupted: one more batch may have been applied, which log would show")
         if job.advice:
             warn(job.advice)
+        raise
+    except ClientError as error:
+        cause = error.__cause__ if isinstance(error.__cause__, ClientError) else error
+        if cause.reason in (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT):
+            warn(_RAISE_QUOTA)
         raise
     finally:
         if job.count:
