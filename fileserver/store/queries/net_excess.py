@@ -43,11 +43,21 @@ def beyond(table: NetRows, resource: int, total: int) -> Chosen:
         yield None
     level = level_for([each.total() for each in sizes.values()], total)
     cuts = {folder: _Cut.at(level, each) for folder, each in sizes.items() if each.total() > level}
+    # Rows can't be divided. If every folder rounded down, two videos that don't fit together would both go.
+    unused = total - sum(min(each.total(), level) for each in sizes.values())
+    shared_excess = sum(cut.excess for cut in cuts.values()) - unused
     for leaf in _consumed(leaves):
         rows = zip(leaf.names, leaf.column("id"), _last_versions(leaf), sizes_in(leaf, resource), strict=True)
         for name, row_id, version, size in rows:
             cut = cuts.get(top_folder(name))
-            if cut is not None and cut.takes(version // width, size):
+            group = version // width
+            if cut is None or group > cut.group:
+                continue
+            if group < cut.group:
+                yield name, row_id
+            elif cut.excess > 0 and shared_excess > 0:
+                cut.excess -= size
+                shared_excess -= size
                 yield name, row_id
         yield None
 
@@ -67,8 +77,8 @@ def level_for(sizes: Iterable[int], total: int) -> int:
 class _Cut:
     """A folder loses all groups before one, and some of that."""
 
-    _group: int
-    _excess: int
+    group: int
+    excess: int
 
     @classmethod
     def at(cls, level: int, sizes: Mapping[int, int]) -> _Cut:
@@ -79,13 +89,6 @@ class _Cut:
                 return cls(group, excess)
             excess -= sizes[group]
         return cls(last, excess)
-
-    def takes(self, group: int, size: int) -> bool:
-        if group != self._group:
-            return group < self._group
-        is_taken = self._excess > 0
-        self._excess -= size
-        return is_taken
 
 
 def _leaves_of(table: NetRows) -> list[Leaf]:

@@ -14,12 +14,13 @@ from fileserver.model.commands import (
     Revert,
     SetAttributes,
     SetNet,
+    SetRule,
     TouchVersion,
     Write,
 )
 from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Invalid, Reason
 from fileserver.model.files import VERSION_MAX
-from fileserver.model.keeping.kept import BEGINNING, DAY_US, FOREVER, SUSPENDED_WITH_NET
+from fileserver.model.keeping.kept import BEGINNING, DAY_US, FOREVER, SUSPENDED_WITH_NET, Instant, RuleState
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import ListAllVersions, ListChanges
@@ -206,6 +207,35 @@ def test_a_version_that_s3_deletes_by_its_id_is_not_kept_and_uncovers_nothing(st
     at(store, 0, c.write(b"s/a", b"old"), c.write(b"s/a", b"new"))
     assert at(store, 0, c.propose(DeleteVersion(b"s/a", 1)), c.propose(DeleteVersion(b"s/a", 2))) == [NOT_FOUND, 0]
     assert (store.lookup(b"s/a"), held(store, b"s/a")) == (None, [b"old"])
+
+
+@pytest.mark.parametrize("work", ["purges", "rule"])
+def test_a_loss_in_one_folder_spares_the_past_of_its_siblings(store, monkeypatch, work):
+    monkeypatch.setattr(horizons, "ENTRIES_MAX", 2)
+    at(store, 0, c.write(b"s/photos/a"), c.delete(b"s/photos/a"))
+    if work == "purges":
+        for name in (b"s/tmp/1", b"s/tmp/2", b"s/tmp/3"):
+            at(store, 0, c.write(name), c.delete(name), c.propose(Purge(name)))
+    else:
+        at(store, 0, *(c.propose(SetRule(b"s/tmp/", int(state))) for state in (RuleState.KEEPING, ENDED)))
+    found, scope = planned(store, 2, b"s/photos/")
+    assert (found[b"s/photos/a"].verdict, scope.unknown_prefixes) == (READY, ())
+    assert store.net.horizons.of_file(b"s/tmp/deeper/file").version >= 2
+
+
+def test_a_full_table_widens_a_folder_to_its_top_folder(monkeypatch):
+    monkeypatch.setattr(horizons, "ENTRIES_MAX", 2)
+    table = horizons.Horizons()
+    for version, folder in enumerate((b"a/x/", b"a/y/", b"b/z/"), 1):
+        table.advance_prefix(folder, Instant(version, version))
+    assert [table.of_file(name).version for name in (b"a/x/f", b"a/w/f", b"b/z/f", b"b/f", b"f")] == [2, 2, 3, 0, 0]
+
+
+def test_trimming_frees_little_more_than_the_excess_although_rows_are_indivisible(store):
+    for number in range(16):
+        at(store, 0, c.write(b"%d/video" % number, large(b"x")), c.delete(b"%d/video" % number))
+    trim(store, net_excess.beyond(store.net.rows, DISK, store.net.rows.size.disk_bytes * 7 // 8))
+    assert store.net.rows.versions == 14
 
 
 def test_many_purges_end_only_the_past_of_their_folder(store, monkeypatch):

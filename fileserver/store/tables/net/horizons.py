@@ -1,7 +1,7 @@
 """Up to when the safety net may have lost changes.
 
 Losses are noted as narrowly as a bounded table allows, so that one purge or one busy folder doesn't end the past of
-the others: by file, then by top-level folder, and finally for all files.
+the others: by file, then by folder, then by top-level folder, and finally for all files.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import attrs
 
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Instant
+from fileserver.model.names import up_to_slash
 
 ENTRIES_MAX: Final = 1000
 """For files, and again for folders."""
@@ -33,17 +34,25 @@ class Horizons:
     def advance_file(self, name: Name, instant: Instant) -> None:
         """Note that a file's changes up to an instant may be missing."""
         if evicted := _advance(self.by_file, name, instant):
-            self.advance_folder_of(*evicted)
+            evicted_name, evicted_instant = evicted
+            self._advance_folder(up_to_slash(evicted_name), evicted_instant)
 
     def advance_folder_of(self, name: Name, instant: Instant) -> None:
         """Note the same for all files in a file's top-level folder."""
-        if evicted := _advance(self.by_folder, top_folder(name), instant):
-            self.of_all = self.of_all.at_least(evicted[1])
+        self._advance_folder(top_folder(name), instant)
+
+    def _advance_folder(self, folder: Name, instant: Instant) -> None:
+        while evicted := _advance(self.by_folder, folder, instant):
+            evicted_folder, instant = evicted
+            folder = top_folder(evicted_folder)
+            if folder == evicted_folder:
+                self.of_all = self.of_all.at_least(instant)
+                return
 
     def advance_prefix(self, prefix: Name, instant: Instant) -> None:
         """Note the same for all files with a prefix."""
-        if top_folder(prefix):
-            self.advance_folder_of(prefix, instant)
+        if folder := up_to_slash(prefix):
+            self._advance_folder(folder, instant)
         else:
             self.of_all = self.of_all.at_least(instant)
 
@@ -61,7 +70,11 @@ class Horizons:
         return [(prefix, self._of_folder(prefix)), *within]
 
     def _of_folder(self, name: Name) -> Instant:
-        return self.of_all.at_least(self.by_folder.get(top_folder(name), BEGINNING))
+        horizon = self.of_all.at_least(self.by_folder.get(top_folder(name), BEGINNING))
+        end = name.find(b"/") + 1
+        while self.by_folder and (end := name.find(b"/", end) + 1):
+            horizon = horizon.at_least(self.by_folder.get(name[:end], BEGINNING))
+        return horizon
 
     def copy(self) -> Horizons:
         """Return a copy that later changes don't affect."""

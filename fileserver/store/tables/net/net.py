@@ -65,7 +65,7 @@ class SafetyNet:
     setting_us: int = attrs.field(default=0, init=False)
     """How long an admin wants a version to stay."""
     is_paused: bool = attrs.field(default=False, init=False)
-    """Whether a member has no room for the net. Rows would then only be added to be removed, on a disk that is full."""
+    """Whether a member has no disk space for the net. Rows would then only be added to be removed."""
     age_us: int = attrs.field(default=0, init=False)
     """How long a version stays; 0 while the net is off or paused."""
     rows: NetRows = attrs.field(init=False)
