@@ -1,8 +1,9 @@
 """Decides how much the safety net may take.
 
 *Spare* is what would be free without the net, above the levels at which ``health`` warns or small files can't move to
-disk. Each server measures its own, and the tightest one that is running decides. A server reports to the others only
-while the net exceeds its limits, it has no room for any net, or an undo is in progress. So most clusters send nothing.
+disk. Each server measures its own, and the tightest one that is running decides. A server reports to the others often
+while the net exceeds its limits, it has no room for any net, or an undo is in progress. Otherwise it reports rarely, so
+that clients learn whether the net has room for what they are about to delete.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ from raftnode.runtime import Runtime
 NET_BUDGET_KIND: Final = 58
 MEMORY_BYTES_MAX: Final = 256 << 20
 """A queue fills whatever the net may take, and every snapshot and every start pays for that."""
+MEMORY_BYTES_MIN: Final = 4 << 20
+"""Giving up this much would help nobody, and a moment's shortage would drop all the large files that are on disk."""
 RESUME_BYTES_MIN: Final = 1 << 20
 """A net that was paused for lack of room resumes only if it may take this much memory."""
 UNDO_GRACE_US: Final = 600_000_000
@@ -40,6 +43,11 @@ _SNAPSHOT_COPIES: Final = 4
 """What is in memory is also in two snapshots, in the one that is being written, and in the reserve."""
 _REPORT: Final = Struct("<?6Q")
 _REPORT_LIFETIME_US: Final = 3_000_000
+_RARE_REPORT_US: Final = 10_000_000
+_RARE_REPORT_LIFETIME_US: Final = 25_000_000
+"""A report of this age is shown in the status, but removes nothing."""
+_URGENT_FACTOR: Final = (1 + LOW_FACTOR) / 2
+"""With fewer reserves than this free, memory is halfway from the warning to refusing changes."""
 
 
 class Limits(NamedTuple):
@@ -51,11 +59,11 @@ class Limits(NamedTuple):
 
 def memory_limits(memory: MemoryWatch, net_bytes: int, bytes_max: int = 2 * MEMORY_BYTES_MAX) -> tuple[int, int]:
     """Return how much memory the net may take usually and during an undo, given what it takes now."""
+    floor_bytes = min(bytes_max, MEMORY_BYTES_MIN)
     spare_bytes = min(bytes_max, 2 * MEMORY_BYTES_MAX)
     if memory.free_bytes is not None and memory.reserve_bytes is not None:
         spare_bytes = min(spare_bytes, net_bytes + memory.free_bytes - int(LOW_FACTOR * memory.reserve_bytes))
-    spare_bytes = max(spare_bytes, 0)
-    return int(_MEMORY_SHARE * spare_bytes), spare_bytes
+    return max(int(_MEMORY_SHARE * spare_bytes), floor_bytes), max(spare_bytes, floor_bytes)
 
 
 @attrs.define
@@ -117,6 +125,9 @@ class NetBudget:
     _runtime: Runtime
     _grace: UndoGrace = attrs.field(init=False)
     _reports: dict[int, _Report] = attrs.field(factory=dict, init=False)
+    _reported_us: int = attrs.field(default=0, init=False)
+    _undo_peak_bytes: int = attrs.field(default=0, init=False)
+    """The most memory that the net has taken during the current undo."""
 
     def __attrs_post_init__(self) -> None:
         self._grace = UndoGrace(self._store, self._runtime.now_us)
@@ -129,15 +140,22 @@ class NetBudget:
             is_busy = self._store.version != seen_version
             seen_version = self._store.version
             await self._runtime.sleep(POLL_US if is_busy else IDLE_POLL_US)
-            # A full server may have fallen behind, so the others' net can have rows although its own has none.
             net = self._store.net
-            if net.rows.rows or net.is_paused or (net.age_us and self._node.disk_space.is_full):
+            self._undo_peak_bytes = max(self._undo_peak_bytes, net.rows.size.memory_bytes) if self._has_undo() else 0
+            # A server that is behind takes the net's blobs for files. But if it is full, it needs them to go.
+            if net.setting_us and (self._node.has_caught_up_once or self._node.disk_space.is_full):
                 self._report()
 
     def _report(self) -> None:
+        net = self._store.net
+        is_due = self._runtime.now_us() >= self._reported_us + _RARE_REPORT_US
+        if not (is_due or net.rows.rows or net.is_paused or self._node.disk_space.is_full):
+            return
         own = self._own_limits()
         has_undo = self._grace.applies()
-        if has_undo or own.usual.memory_bytes < RESUME_BYTES_MIN or any(map(gt, self._store.net.rows.size, own.usual)):
+        is_short = own.usual.memory_bytes < RESUME_BYTES_MIN or any(map(gt, net.rows.size, own.usual))
+        if is_due or has_undo or is_short:
+            self._reported_us = self._runtime.now_us()
             message = ApplicationMessage(NET_BUDGET_KIND, (_REPORT.pack(has_undo, *own.usual, *own.during_undo),))
             raft = self._node.raft
             for server_id in sorted(raft.configuration.members - {raft.server_id}):
@@ -149,9 +167,9 @@ class NetBudget:
             limits = Limits(NetSize(*numbers[:3]), NetSize(*numbers[3:]))
             self._reports[sender] = _Report(self._runtime.now_us(), has_undo, limits)
 
-    def _recent_reports(self) -> list[_Report]:
+    def _recent_reports(self, lifetime_us: int = _REPORT_LIFETIME_US) -> list[_Report]:
         members = self._node.raft.configuration.members
-        oldest_us = self._runtime.now_us() - _REPORT_LIFETIME_US
+        oldest_us = self._runtime.now_us() - lifetime_us
         return [it for server_id, it in self._reports.items() if server_id in members and it.heard_us > oldest_us]
 
     def _own_limits(self) -> Limits:
@@ -165,16 +183,30 @@ class NetBudget:
         undo_disk_bytes = min(spare.size_bytes, spare.below_ceiling_bytes)
         # Large content yields to the snapshots, since it counts them as used.
         fits_into_snapshots = size.memory_bytes + undo_disk_bytes // _SNAPSHOT_COPIES if undo_disk_bytes else 0
-        usual_bytes, undo_bytes = memory_limits(self._memory, size.memory_bytes, fits_into_snapshots)
+        usual_bytes, _ = memory_limits(self._memory, size.memory_bytes, fits_into_snapshots)
+        _, undo_bytes = memory_limits(self._memory, self._returnable_bytes(), fits_into_snapshots)
         usual = NetSize(usual_bytes, usual_disk_bytes, int(_DISK_SHARE * spare.inodes))
         return Limits(usual, NetSize(undo_bytes, undo_disk_bytes, spare.inodes))
 
-    def limits(self) -> Limits:
-        """Return the limits of the tightest members that are running."""
-        each = [self._own_limits(), *(report.limits for report in self._recent_reports())]
+    def _returnable_bytes(self) -> int:
+        """Return how much memory would become free without the net, as far as an undo is concerned.
+
+        Trimmed memory comes back late, since the history shares it. If it didn't count meanwhile, a small shortage
+        would trim again and again, and take the very versions that the undo needs next.
+        """
+        net_bytes = self._store.net.rows.size.memory_bytes
+        is_urgent = (self._memory.free_bytes or 0) < _URGENT_FACTOR * (self._memory.reserve_bytes or 0)
+        return net_bytes if is_urgent else max(net_bytes, self._undo_peak_bytes)
+
+    def limits(self, lifetime_us: int = _RARE_REPORT_LIFETIME_US) -> Limits:
+        """Return the limits of the tightest members that have reported within some time."""
+        each = [self._own_limits(), *(report.limits for report in self._recent_reports(lifetime_us))]
         return Limits(*(NetSize(*map(min, zip(*sizes, strict=True))) for sizes in zip(*each, strict=True)))
 
     def in_force(self) -> NetSize:
         """Return what the net may take now."""
-        has_undo = self._grace.applies() or any(report.has_undo for report in self._recent_reports())
-        return self.limits().during_undo if has_undo else self.limits().usual
+        limits = self.limits(_REPORT_LIFETIME_US)
+        return limits.during_undo if self._has_undo() else limits.usual
+
+    def _has_undo(self) -> bool:
+        return self._grace.applies() or any(report.has_undo for report in self._recent_reports())

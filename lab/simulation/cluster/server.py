@@ -636,8 +636,9 @@ class SimulatedServer:
         if load.keepers:
             tasks += [pruner.run, eraser.run]
         if self.environment.options.net_age_us:
-            trimmer = net_trimmer_for(self.store, self.backend.net_budget, self.node, self.runtime, self.backend.date)
-            tasks += [self.backend.net_budget.run, trimmer.run]
+            budget = self.backend.net_budget
+            trimmer = net_trimmer_for(self.store, budget, self.node, self.runtime, self.backend.date, self._log)
+            tasks += [budget.run, trimmer.run]
         if self.environment.options.faults:  # Other runs are scenarios, which count and filter their messages.
             tasks.append(self._exchange_digests)
         for task in tasks:

@@ -26,8 +26,8 @@ def show_net(client: Client) -> None:
 def _describe(net: NetStatus) -> str:
     if not net.since:
         return (
-            f"the safety net would keep other versions for {net.days:g} days, but holds nothing, because a server has "
-            "no memory or disk space to spare; see quintet-fs status"
+            f"the safety net would keep other versions for {net.days:g} days, but holds nothing, because a server's "
+            "disk is about three quarters full or more; quintet-fs status --disk shows which"
         )
     held = f"holds {counted(net.versions, 'version')}, {net.bytes} bytes"
     reach = f"back to {net.since}"

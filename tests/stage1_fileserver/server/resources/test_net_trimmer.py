@@ -1,6 +1,7 @@
 """The trimmer of an in-memory server, whose clocks and memory the tests control."""
 
 from io import BytesIO
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -8,6 +9,7 @@ import trio
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.alone import AloneBackend
+from fileserver.server.resources import net_budget
 from fileserver.server.resources.net_budget import UNDO_GRACE_US
 from fileserver.store.formats.batches import encode_batch
 from tests.support.store.commands import SECOND_US, delete_all, new_store, write
@@ -64,7 +66,8 @@ async def test_a_version_stays_for_seven_days(server, autojump_clock):
     assert server.backend.status()["safety_net"]["versions"] == 0
 
 
-async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_undo(server, autojump_clock):
+async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_undo(server, autojump_clock, monkeypatch):
+    monkeypatch.setattr(net_budget, "MEMORY_BYTES_MIN", 1)
     server.delete_files(600)
     size_bytes = server.memory_bytes
     planned(server.store, 601)
@@ -84,14 +87,19 @@ async def test_the_net_takes_half_of_the_spare_memory_but_all_of_it_during_an_un
     assert server.memory_bytes == 0
 
 
-async def test_the_net_pauses_while_nothing_is_spare(server, autojump_clock):
-    server.leave_spare(0)
-    await server.wait()
+async def test_a_shortage_of_memory_spares_a_small_net(server, autojump_clock):
     server.delete_files(600)
-    assert server.store.net.rows.rows == 0
-    assert server.backend.status()["safety_net"]["days"] == 7
+    server.leave_spare(-RESERVE_BYTES)
+    await server.wait()
+    assert server.store.net.rows.versions == 600
 
-    server.leave_spare(10_000_000)
+
+async def test_the_net_pauses_while_no_disk_space_is_spare(server, autojump_clock):
+    with patch.object(net_budget, "memory_limits", return_value=(0, 0)):
+        await server.wait()
+        server.delete_files(600)
+        assert server.store.net.rows.rows == 0
+        assert server.backend.status()["safety_net"]["days"] == 7
     for _ in range(2):
         await server.wait()
     server.delete_files(600)
