@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 UNIX_MODULES = {"fcntl", "grp", "pty", "pwd", "resource", "syslog", "termios", "tty"}
 UNIX_FUNCTIONS = {
     "fileserver/cli/fs_commands/backups/backup.py": {"backup"},
-    "fileserver/cli/fs_commands/backups/copy.py": {"_install", "_mirrored_prefix"},
+    "fileserver/cli/fs_commands/backups/copy.py": {"_install", "_copied_prefix"},
     "fileserver/cli/fs_commands/notify.py": {"_install", "_refuse_to_bypass_job"},
     "fileserver/local_cluster/registry.py": {"_holder"},
 }

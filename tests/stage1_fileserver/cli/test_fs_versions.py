@@ -114,7 +114,7 @@ def test_rules_are_replaced_listed_and_ended(fs, ok, client):
     for content in "a", "bb", "ccc", "dddd":
         client.write("rule/f", content)
     assert "rule/ for 0.5 days, up to 2 versions of each file; holds 2 versions, 5 bytes" in ok("keep")
-    assert ok("status")[-1].startswith("kept versions: ")
+    assert any(line.startswith("kept versions: ") for line in ok("status"))
     ok("keep rule/ --days 3")
     expected = {"prefix": "rule/", "state": "keeping", "days": 3, "versions": None, "kept_versions": 2, "kept_bytes": 5}
     expected |= {"locked": False, "object_lock": False, "unlocked": []}
@@ -323,9 +323,10 @@ def test_purge_of_a_folder_without_a_rule_mentions_the_history(alone, fs, client
 
 
 @pytest.mark.parametrize("prefix", ["/typed/", "./typed/", "s3://typed/", "typed/*/docs/"])
-def test_keep_warns_of_a_prefix_that_protects_nothing(fs, client, prefix):
-    assert b"warning" in fs("keep", prefix).stderr
-    client.stop_keeping(prefix)
+def test_keep_refuses_a_prefix_that_protects_nothing(fs, client, prefix):
+    client.write("typed/a", "")
+    done = fs("keep", prefix)
+    assert (done.returncode, done.stderr.endswith(b"use 'typed/'\n")) == (2, True)
 
 
 @pytest.mark.full
