@@ -19,6 +19,7 @@ from fileserver.cli.common import fail, handled_signals, interruptible
 from fileserver.cli.fs_commands import lock_guard as guard
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.spelling import exact_name
+from fileserver.cli.repeated_options import WrappingCommand
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client import DeniedError, LockLostError
@@ -30,11 +31,11 @@ VERSION_VARIABLE: Final = "QUINTET_LOCK_VERSION"
 _LEASE_SECONDS_MAX: Final = 86_400
 
 
-class _Wrapper(click.Command):
+class _Wrapper(WrappingCommand):
     """Takes options before and after NAME, but leaves everything from COMMAND on to that command."""
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put ``--`` before COMMAND unless it is there; see click."""
+    def separated(self, args: list[str]) -> list[str]:
+        """Put ``--`` before COMMAND unless it is there."""
         options = [each for each in self.params if isinstance(each, click.Option) and not each.is_flag]
         with_value = {name for option in options for name in option.opts}
         has_name = False
@@ -46,9 +47,9 @@ class _Wrapper(click.Command):
                 next(words, None)
             elif word == "-" or not word.startswith("-"):
                 if has_name:
-                    return super().parse_args(ctx, [*args[:index], "--", *args[index:]])
+                    return [*args[:index], "--", *args[index:]]
                 has_name = True
-        return super().parse_args(ctx, args)
+        return args
 
 
 @click.command(cls=_Wrapper)

@@ -6,7 +6,7 @@ import pytest
 from fileserver.cli.fs import main
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.client import BadRequestError, Client
-from tests.support.programs import invoke
+from tests.support.programs import invoke, run_program
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full
@@ -88,6 +88,14 @@ def test_a_value_and_the_options_before_the_command_may_be_repeated(server, clie
     servers = "--servers", "127.0.0.1:1", "--servers", str(server)
     assert invoke("fs", *servers, "write", "repeated", "x", "--expires", "100", "--expires=100").returncode == 0
     assert client.stat("repeated").expires_in_seconds
+
+
+@pytest.mark.linux("fs lock")
+def test_the_options_of_a_locked_command_are_its_own(server):
+    lock = "fs", "--servers", str(server), "lock"
+    done = run_program(*lock, "--wait", "5", "job", "echo", "--wait", "1", "--wait", "2")
+    assert (done.returncode, done.stdout) == (0, "--wait 1 --wait 2\n")
+    assert run_program(*lock, "--wait", "1", "--wait", "2", "job", "echo", "--other").returncode == 2
 
 
 def test_the_table_has_every_command_that_takes_a_name():
