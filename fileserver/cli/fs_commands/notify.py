@@ -105,6 +105,7 @@ def notify(
     continues there on any machine. An existing --state file takes precedence. If the history no longer has the missed
     changes, each new file that still exists is reported, but deletions are lost.
     """
+    prefix = prefix.removesuffix("*")
     name = _checked_prefix(prefix, may_be_short=off and _is_id(url or ""))
     if any(not each or each.startswith("*") for each in suffix):
         raise click.UsageError("--suffix needs the end of a path, such as .jpg, without a wildcard")
@@ -142,7 +143,7 @@ def _is_id(to: str) -> bool:
 
 def _checked_prefix(prefix: str, *, may_be_short: bool) -> Name:
     with explained_errors():
-        name = encode_prefix(os.fsencode(prefix.removesuffix("*")))
+        name = encode_prefix(os.fsencode(prefix))
     if name.startswith(b"s3://") or (bucket_of(name) in (b"", b"/") and not may_be_short):
         raise click.UsageError("PREFIX has to begin with a bucket and its slash, such as photos/ or photos/new/")
     return name
