@@ -44,7 +44,7 @@ def takes_content(command: Callable[..., None], *, replaces: bool = True) -> Cal
                 raise click.UsageError("CONTENT and --file can't be combined")
             found: bytes | Readable
             if content is not None and content != _STANDARD_INPUT:
-                found = _encode(content, options["name"])
+                found = _encode(content, options["name"], replaces=replaces)
             elif file is not None and str(file) != _STANDARD_INPUT:
                 found = _read_file(file, files, may_be_empty=empty or not replaces)
             elif empty and (sys.stdin is None or is_terminal(sys.stdin)):
@@ -56,12 +56,12 @@ def takes_content(command: Callable[..., None], *, replaces: bool = True) -> Cal
     return with_content
 
 
-def _encode(content: str, name: str) -> bytes:
+def _encode(content: str, name: str, *, replaces: bool) -> bytes:
     if os.path.isfile(content):
         quoted = shlex.quote(content)
         local = PurePath(content)
         remote = PurePosixPath(name)
-        if local.name == remote.name or (local.suffix and local.suffix == remote.suffix):
+        if local.name == remote.name or (replaces and local.suffix and local.suffix == remote.suffix):
             fail(f"{quoted} is a local file: store it with --file {quoted}, or pass the text on standard input")
         warn(f'storing the text "{content}"; to store the file of that name, use --file {quoted}')
     return os.fsencode(content)

@@ -107,7 +107,10 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
 )
 @click.pass_obj
 def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int | None) -> None:
-    """Append to a file, or create it, and print its version. Appending nothing changes nothing."""
+    """Append to a file, or create it, and print its version.
+
+    Appending nothing changes nothing, unless it sets --expires.
+    """
     with cluster.connected() as client:
         encoded = exact_name(client, name)
         if content == b"" and expires is None:
