@@ -96,7 +96,7 @@ def _refuse_other_spelling(client: Client, name: bytes, exists: _Lookup) -> None
             return
         why = "a * is no wildcard here" if stem != meant else "a bucket is a top-level folder"
         advice = f"use {_quoted(stem)}" if stem and exists(client, stem) else "name each file, or a folder"
-        fail(shown(f"there is no such file: {name.decode()}, because {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
+        fail(shown(f"{name.decode()} names no existing file, and {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
 
 
 def exact_name(client: Client, argument: str) -> bytes:
