@@ -34,10 +34,10 @@ export async function isRecorded(page, path) {
   return page.history.keepsHistory || (await safetyOfRemoving(page, [{ path, size: 0 }])).final.length === 0;
 }
 
-/** Return the safety net's status as of the last answer; null if it is off, or the cluster has none. */
+/** Return the safety net's status as of the last answer; null if it is off or paused, or the cluster has none. */
 export function activeNet({ state }) {
   const net = state?.servers.find(({ id }) => id === state.id)?.status?.safety_net;
-  return net?.days ? net : null;
+  return net?.since ? net : null;
 }
 
 /** Say what the safety net holds, and how far back it reaches. */

@@ -153,7 +153,8 @@ export class PastView {
 
   /** Describe the safety net, if the user can get files back from it that versioning doesn't keep. */
   #showNet() {
-    const [net, rules] = [activeNet(this.#page.cluster), this.#rules];
+    const net = activeNet(this.#page.cluster);
+    const rules = this.#rules;
     this.#net.hidden = net === null || rules === null || rules.keepAll || !this.#page.rights.mayChangeIn(this.#folder);
     if (this.#net.hidden) return;
     setText(this.#net, rules.rule?.left_out ? "This folder is left out of the safety net." : describeNet(net));
