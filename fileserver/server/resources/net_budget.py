@@ -31,7 +31,7 @@ NET_BUDGET_KIND: Final = 58
 MEMORY_BYTES_MAX: Final = 256 << 20
 """A queue fills whatever the net may take, and every snapshot and every start pays for that."""
 MEMORY_BYTES_MIN: Final = 4 << 20
-"""Giving up this much would help nobody, and a moment's shortage would drop all the large files that are on disk."""
+"""The net may always take this much, or a moment's shortage would drop all the large files that it has on disk."""
 RESUME_BYTES_MIN: Final = 1 << 20
 """A net that was paused for lack of room resumes only if it may take this much memory."""
 UNDO_GRACE_US: Final = 600_000_000
@@ -45,7 +45,7 @@ _REPORT: Final = Struct("<?6Q")
 _REPORT_LIFETIME_US: Final = 3_000_000
 _RARE_REPORT_US: Final = 10_000_000
 _RARE_REPORT_LIFETIME_US: Final = 25_000_000
-"""A report of this age is shown in the status, but removes nothing."""
+"""How long a report counts for the status. For trimming, only those within `_REPORT_LIFETIME_US` do."""
 _URGENT_FACTOR: Final = (1 + LOW_FACTOR) / 2
 """With fewer reserves than this free, memory is halfway from the warning to refusing changes."""
 

@@ -37,29 +37,35 @@ def beyond(table: NetRows, resource: int, total: int) -> Chosen:
     leaves = _leaves_of(table)
     width = yield from _group_width(leaves)
     sizes: defaultdict[Name, Counter[int]] = defaultdict(Counter)
+    smallest: dict[Name, int] = {}
     for leaf in leaves:
         for name, version, size in zip(leaf.names, _last_versions(leaf), sizes_in(leaf, resource), strict=True):
-            sizes[top_folder(name)][version // width] += size
+            folder = top_folder(name)
+            sizes[folder][version // width] += size
+            if size:
+                smallest[folder] = min(size, smallest.get(folder, size))
         yield None
     level = level_for([each.total() for each in sizes.values()], total)
     cuts = {folder: _Cut.at(level, each) for folder, each in sizes.items() if each.total() > level}
-    # Rows can't be divided. If every folder rounded down, two videos that don't fit together would both go.
-    unused = total - sum(min(each.total(), level) for each in sizes.values())
-    shared_excess = sum(cut.excess for cut in cuts.values()) - unused
+    _spare_newest(cuts, smallest, unused=total - sum(min(each.total(), level) for each in sizes.values()))
     for leaf in _consumed(leaves):
         rows = zip(leaf.names, leaf.column("id"), _last_versions(leaf), sizes_in(leaf, resource), strict=True)
         for name, row_id, version, size in rows:
             cut = cuts.get(top_folder(name))
-            group = version // width
-            if cut is None or group > cut.group:
-                continue
-            if group < cut.group:
-                yield name, row_id
-            elif cut.excess > 0 and shared_excess > 0:
-                cut.excess -= size
-                shared_excess -= size
+            if cut is not None and cut.takes(version // width, size):
                 yield name, row_id
         yield None
+
+
+def _spare_newest(cuts: Mapping[Name, _Cut], smallest: Mapping[Name, int], unused: int) -> None:
+    """Lessen the newest cuts by what the older ones free beyond their share, since rows can't be divided.
+
+    If every folder rounded down, two videos that don't fit together would both go.
+    """
+    remaining = sum(cut.excess for cut in cuts.values()) - unused
+    for folder, cut in sorted(cuts.items(), key=lambda each: each[1].group):
+        cut.excess = min(cut.excess, remaining)
+        remaining -= max(cut.excess, smallest[folder])
 
 
 def level_for(sizes: Iterable[int], total: int) -> int:
@@ -89,6 +95,13 @@ class _Cut:
                 return cls(group, excess)
             excess -= sizes[group]
         return cls(last, excess)
+
+    def takes(self, group: int, size: int) -> bool:
+        if group != self.group:
+            return group < self.group
+        is_taken = self.excess > 0
+        self.excess -= size
+        return is_taken
 
 
 def _leaves_of(table: NetRows) -> list[Leaf]:

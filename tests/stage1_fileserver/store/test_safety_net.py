@@ -235,7 +235,7 @@ def test_trimming_frees_little_more_than_the_excess_although_rows_are_indivisibl
     for number in range(16):
         at(store, 0, c.write(b"%d/video" % number, large(b"x")), c.delete(b"%d/video" % number))
     trim(store, net_excess.beyond(store.net.rows, DISK, store.net.rows.size.disk_bytes * 7 // 8))
-    assert store.net.rows.versions == 14
+    assert [bool(held(store, b"%d/video" % number)) for number in range(16)] == [False] * 2 + [True] * 14
 
 
 def test_many_purges_end_only_the_past_of_their_folder(store, monkeypatch):
