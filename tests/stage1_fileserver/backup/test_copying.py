@@ -136,7 +136,7 @@ def test_a_lock_in_the_way_means_that_the_clusters_differ(source, target, top, c
 
 def test_a_prefix_cannot_contain_another_request(source, copy):
     source.write("victim", "1")
-    assert copy(prefix="a\r\ndelete victim").returncode == 1
+    assert copy(prefix="a\r\ndelete victim*").returncode == 1
     assert source.exists("victim")
 
 

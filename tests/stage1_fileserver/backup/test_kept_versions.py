@@ -134,7 +134,9 @@ def test_copy_says_that_it_leaves_rules_behind():
     with standalone_server() as address, standalone_server() as target, Client([address]) as client:
         client.keep("s/")
         client.write("s/a", b""), client.write("t", b"")
-        ruled, plain = (run_program("fs", "--servers", str(address), "copy", it, "--to", str(target)) for it in "st")
+        ruled, plain = (
+            run_program("fs", "--servers", str(address), "copy", it, "--to", str(target)) for it in ("s/", "t*")
+        )
     assert (ruled.returncode, "rules, kept versions" in ruled.stderr, plain.stderr) == (0, True, "")
 
 
