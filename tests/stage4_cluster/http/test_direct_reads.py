@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.clusters import MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import change, connected
+from tests.support.net import turn_off_net
 from tests.support.scraping import scrape
 
 MIB = 1 << 20
@@ -25,6 +26,7 @@ async def with_file(make_cluster: MakeCluster, servers: int = 1) -> ProcessClust
     config["servers"][0]["s3"] = f"127.0.0.1:{cluster.port(1) + S3[0]}"
     cluster.config_file.write_text(json.dumps(config))
     await cluster.start()
+    turn_off_net(f"127.0.0.1:{cluster.port(1)}")
     async with connected(cluster.port(1)) as client:
         for part in (HEAD, BODY, TAIL):
             assert (await client.ask(change("append", "shop/x", part))).startswith(b"OK")
