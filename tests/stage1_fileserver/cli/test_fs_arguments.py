@@ -6,7 +6,8 @@ import pytest
 from fileserver.cli.fs import main
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.client import BadRequestError, Client
-from tests.support.programs import invoke, run_program
+from tests.support.clusters import run_program
+from tests.support.programs import invoke
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full
