@@ -17,7 +17,6 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from fileserver.cli.repeated_options import refuse_repeated_options
 from fileserver.cli.terminal import one_line
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
@@ -102,15 +101,6 @@ class ProgramGroup(Program, click.Group):
         if (command := super().get_command(ctx, cmd_name)) is not None:
             _name_programs(command)
         return command
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the subcommand; see click. Only the options before it may be repeated, to override an alias."""
-        name, command, words = super().resolve_command(ctx, args)
-        if command is not None and not ctx.resilient_parsing:
-            refuse_repeated_options(command, words, ctx)
-        return name, command, words
 
 
 def _name_programs(command: click.Command) -> None:

@@ -94,6 +94,18 @@ class FileClient(ProgramGroup):
             with formatter.section(title):
                 formatter.write_dl(rows)
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command; see click. Only the options before it may be repeated, to override an alias."""
+        name, command, words = super().resolve_command(ctx, args)
+        options = [each for each in words if each.startswith("-") and each != "--"]
+        if command is not None and len(options) > 1 and not ctx.resilient_parsing:
+            from fileserver.cli.repeated_options import refuse_repeated_options  # noqa: PLC0415 - keeps the start fast
+
+            refuse_repeated_options(command, words, ctx)
+        return name, command, words
+
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click.
 

@@ -2,30 +2,17 @@
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from contextlib import suppress
 from copy import copy
 
 import click
 
 
-class WrappingCommand(click.Command):
-    """A command whose last arguments are another program's command line, with options of its own."""
-
-    @abstractmethod
-    def separated(self, args: list[str]) -> list[str]:
-        """Return the arguments with ``--`` before the other program's."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Leave the other program's options alone; see click."""
-        return super().parse_args(ctx, self.separated(args))
-
-
 def refuse_repeated_options(command: click.Command, words: list[str], parent: click.Context) -> None:
     """Raise UsageError if the words give different values to an option of a command, or of its subcommand."""
     context = click.Context(command, parent, command.name, **command.context_settings)
-    if isinstance(command, WrappingCommand):
-        words = command.separated(words)
+    if separated := getattr(command, "separated", None):  # It runs another program, which has options of its own.
+        words = separated(words)
     single = [each for each in command.params if _takes_one_value(each)]
     collecting = copy(command)
     collecting.params = [_repeatable(each) if each in single else each for each in command.params]

@@ -19,7 +19,6 @@ from fileserver.cli.common import fail, handled_signals, interruptible
 from fileserver.cli.fs_commands import lock_guard as guard
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.spelling import exact_name
-from fileserver.cli.repeated_options import WrappingCommand
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client import DeniedError, LockLostError
@@ -31,8 +30,12 @@ VERSION_VARIABLE: Final = "QUINTET_LOCK_VERSION"
 _LEASE_SECONDS_MAX: Final = 86_400
 
 
-class _Wrapper(WrappingCommand):
+class _Wrapper(click.Command):
     """Takes options before and after NAME, but leaves everything from COMMAND on to that command."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Read only this command's own options; see click."""
+        return super().parse_args(ctx, self.separated(args))
 
     def separated(self, args: list[str]) -> list[str]:
         """Put ``--`` before COMMAND unless it is there."""
