@@ -72,9 +72,10 @@ def _summary(rows: Sequence[Row]) -> Iterator[str]:
     space = newest.space
     if versions := space.kept_versions:
         yield f"kept versions: {versions}, with {space.kept_bytes} bytes"
-    if (net := newest.safety_net) and net.days:
-        held = f"versions in the safety net: {net.versions}, with {net.bytes} bytes"
-        yield held if net.since else "the safety net is paused, because a server has no disk space to spare"
+    if (net := newest.safety_net) and net.versions:
+        yield f"versions in the safety net: {net.versions}, with {net.bytes} bytes"
+    elif net and net.days and not net.since:
+        yield "the safety net is paused, because a server has no disk space to spare"
     if newest.last_backup and newest.date:
         made = datetime.fromisoformat(newest.last_backup)
         age = datetime.fromisoformat(newest.date) - made  # This machine's clock may be wrong.
