@@ -114,7 +114,7 @@ def test_a_user_sees_only_readable_versions(fs, client, alone, monkeypatch):
 
 @pytest.mark.parametrize("command", [("du", "--versions"), ("ls", "--deleted")])
 def test_the_advice_for_a_mistyped_path_shows_the_same(fs, client, command):
-    advised = fs(*command, "s3://shop/old/").stderr.decode().partition("use bin/fs ")[2].split()
+    advised = fs(*command, "/shop/old/").stderr.decode().partition("use bin/fs ")[2].split()
     assert lines(fs(*advised)) == lines(fs(*command, "shop/old/"))
 
 

@@ -143,9 +143,9 @@ def test_all_permissions_can_be_removed(site):
     assert site.ask("idle", "GET", "/files?prefix=a/").status == 403
 
 
-def test_likely_mistakes_get_warnings(site):
-    warnings = site.add("hasty", read=["photos*", "/docs/", "logs/*/old/"]).json["warnings"]
-    assert [each.rpartition(" ")[2] for each in warnings] == ["docs/", "instead"]
+def test_likely_mistakes_get_a_refusal_or_a_warning(site):
+    refused = site.ask("root", "PUT", "/users/hasty", {"read": ["photos*", "logs/*/old/"]})
+    assert (refused.status, refused.json["detail"].endswith("use 'logs/'")) == (400, True)
     site.add("promoted", by="boss", read=["team/"])
     (warning,) = site.ask("root", "PUT", "/users/promoted", {"admin": [""]}).json["warnings"]
     assert "boss may know the secrets" in warning
