@@ -14,6 +14,7 @@ from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.files import File
 from tests.support.backups.progress import Count
+from tests.support.net import turn_off_net
 from tests.support.programs import invoke
 from tests.support.standbys import files_of
 from tests.support.without_raft import server_without_raft
@@ -190,6 +191,7 @@ def test_a_file_keeps_its_expiry_although_earlier_transactions_take_long(source,
 @pytest.mark.full
 def test_a_copy_succeeds_only_if_its_files_are_of_one_instant(servers, target, top):
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as source:
+        turn_off_net(server.servers[0])  # Otherwise the first instant's files could still be read.
         source.write(top + "old", bytes(1000)), source.write(top + "busy", bytes(1000))
         command = "fs", "--servers", server.servers[0], "copy", top, "--to", servers[1].servers[0], "--json"
         compare = Pass.compare

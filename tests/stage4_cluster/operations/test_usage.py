@@ -11,6 +11,7 @@ import pytest
 from fileserver.client import Client
 from tests.support.clusters import MakeCluster, eventually, noise, run_program
 from tests.support.line_client import connected
+from tests.support.net import turn_off_net
 from tests.support.scraping import metrics_text, scrape
 
 MIB = 1 << 20
@@ -21,6 +22,7 @@ async def test_the_parts_add_up_and_shared_content_counts_once(make_cluster: Mak
     cluster = make_cluster(1)
     await cluster.start()
     address = f"127.0.0.1:{cluster.port(1)}"
+    turn_off_net(address)  # Its versions count as kept.
     with Client(address, timeout_seconds=60) as client:
         client.keep("kept/")
         for name, size_mib in (("kept/a", 2), ("kept/a", 1), ("deleted", 3)):

@@ -22,6 +22,7 @@ def reader(tmp_path, monkeypatch):
         yield Reader(site, tmp_path)
 
 
+@pytest.mark.usefixtures("released_only")
 def test_an_ordinary_user_follows_the_guide_to_undo(reader):
     reader.run("quintet-fs keep photos/ --days 30")
     for user in "anna", "cleanup":
@@ -46,6 +47,7 @@ def test_an_ordinary_user_follows_the_guide_to_undo(reader):
     assert reader.run("quintet-fs read photos/index.html") == "edited"
 
 
+@pytest.mark.usefixtures("released_only")
 def test_an_admin_and_an_ordinary_user_follow_the_guide_to_kept_versions(reader):
     def follow(heading):
         for block in examples("versions.md", heading):
