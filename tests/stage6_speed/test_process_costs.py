@@ -88,6 +88,8 @@ class Case:
     is_signed_in: bool = False
     rule: str = ""
     """The limits of the rule for the files, as fields of ``keep``."""
+    has_net: bool = False
+    """Whether the safety net is on. The files are new, so it keeps each of these overwrites."""
 
 
 CASES = {
@@ -95,6 +97,9 @@ CASES = {
     "one write": Case(write, 1, Limits(800, 3, 3, 3, 3, 1), Limits(360, 1, 1, 1, 1, 1)),
     "one read": Case(read, 1, Limits(490, 3, 3, 3, 3, 0), Limits(145, 1, 1, 1, 1, 0)),
     "64 writes": Case(write, 64, Limits(4_600, 3, 3, 66, 66, 1), Limits(530, 1, 1, 1, 1, 1)),
+    "64 writes into the safety net": Case(
+        write, 64, Limits(9_200, 4, 4, 66, 66, 1), Limits(5_200, 2, 2, 1, 1, 1), has_net=True
+    ),
     "64 reads": Case(read, 64, Limits(3_200, 3, 3, 66, 66, 0), Limits(145, 1, 1, 1, 1, 0)),
     "64 writes through a follower": Case(
         write, 64, Limits(4_550, 3, 3, 66, 66, 1), Limits(950, 3, 3, 3, 3, 1), at_follower=True
@@ -246,6 +251,12 @@ async def test_secure_writes_cost_no_more_than_they_did(tmp_path: Path) -> None:
 async def check_limits(cluster: ProcessCluster, case: Case) -> None:
     """Measure until a case keeps its limits."""
     limits = {"asked": Counter(attrs.asdict(case.asked)), "others": Counter(attrs.asdict(case.others))}
+
+    async def is_net_set() -> bool:
+        async with signed_in(cluster, "operator") as operator:
+            return (await operator.ask(b"set-net %d\r\n" % (case.has_net * 7 * DAY_US))).startswith(b"OK")
+
+    await eventually("the cluster version has a safety net", is_net_set)
     deadline = trio.current_time() + READY_SECONDS
     while True:
         costs = await measure(cluster, case)
