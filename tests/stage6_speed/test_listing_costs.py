@@ -30,6 +30,7 @@ from tests.support.programs import children, invoke
 from tests.support.standalone import standalone_server
 from tests.support.store import commands as do
 from tests.support.store.commands import run
+from tests.support.store.net import net_days
 from tests.support.store.packing import filled, remaining
 from tests.support.without_raft import server_without_raft
 
@@ -103,9 +104,11 @@ def test_reading_packed_files_in_order_searches_for_none() -> None:
         assert run(store, do.propose(CheckUnchanged(b"0", store.version, 1000))) == [0]
 
 
-def test_deleting_a_folder_runs_few_lines_for_each_packed_file() -> None:
+@pytest.mark.parametrize(("days", "lines_max"), [(0, 180), (7, 470)], ids=["without the safety net", "with it"])
+def test_deleting_a_folder_runs_few_lines_for_each_packed_file(days: int, lines_max: int) -> None:
     store = filled(1000, PACKED, history_bytes=MIB)
-    assert lines_run(lambda: run(store, do.delete_all(b"0"))) / 1000 < 180
+    run(store, net_days(days))
+    assert lines_run(lambda: run(store, do.delete_all(b"0"))) / 1000 < lines_max
     assert not store.files
 
 
