@@ -75,8 +75,10 @@ def test_an_older_cluster_displaces_no_backup_of_a_newer_one(client, tmp_path, c
         abandoned.write("a", "old")
         own = []
         for _ in range(4):
-            own.append(back_up(abandoned, tmp_path, keep=2).path)
-            assert ", ".join(map(str, real)) in capsys.readouterr().out
+            saved = back_up(abandoned, tmp_path, keep=2)
+            own.append(saved.path)
+            with series.locked_series(tmp_path, print) as opened:
+                assert opened.of_other_clusters(saved) == real
     assert backups_in(tmp_path) == {*real, *own[2:]}
     assert (tmp_path / "latest").resolve() == own[3]
     # When the job is back at the real cluster, the abandoned one's backups don't count as newer.

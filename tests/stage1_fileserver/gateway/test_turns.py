@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, patch
 
 from fileserver.gateway.s3.api.buckets import list_buckets
 from fileserver.model.files import FOLDER, File
@@ -21,12 +22,10 @@ def test_the_dates_of_many_buckets_are_not_all_looked_up_at_once() -> None:
         tasks.append(len(asyncio.all_tasks()))
         return FILE
 
-    async def no_buckets():
-        return []
-
     async def wait(_limit):
         pass
 
-    call = SimpleNamespace(query={}, files=files, lookup=lookup, buckets_with_rules=no_buckets, wait_to_list=wait)
-    assert asyncio.run(list_buckets(call)).body.count(b"<CreationDate>") == 600
+    call = SimpleNamespace(query={}, files=files, lookup=lookup, wait_to_list=wait)
+    with patch("fileserver.gateway.s3.api.buckets.emptied_buckets", AsyncMock(return_value=[])):
+        assert asyncio.run(list_buckets(call)).body.count(b"<CreationDate>") == 600
     assert max(tasks) < 300
