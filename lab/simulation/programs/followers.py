@@ -17,6 +17,7 @@ from fileserver.client.results import Change, Leader
 from fileserver.client.watches.mirror import Mirroring
 from fileserver.client.watches.snapshot import Snapshot
 from fileserver.client.watches.watch import Watcher
+from fileserver.model.names import name_of
 from lab.simulation.checks.requests import Violation
 from lab.simulation.checks.timeline import Timeline
 from lab.simulation.cluster.server import SimulatedServer
@@ -145,7 +146,7 @@ class MirroringProgram(_Follower):
         self._timeline.advance(snapshot.version)
         if not self._timeline.is_between_transactions:
             raise Violation(f"{self.name} shows half of a transaction at version {snapshot.version}")
-        if {name.encode(): content for name, content in snapshot.items()} != self._timeline.files:
+        if {name_of(path.encode()): content for path, content in snapshot.items()} != self._timeline.files:
             raise Violation(f"{self.name} shows other files than the cluster had at version {snapshot.version}")
 
 
