@@ -2,7 +2,6 @@
 
 import shutil
 
-from fileserver.model.names import path_of
 from tests.product.clusters import eventually
 from tests.product.model import NAMES, Intent, have_clash, require
 from tests.product.steps import step
@@ -37,7 +36,7 @@ def check_mirror(world):
     mirror, wanted = _follower(world, "mirror", start), _contents(world.model.tree.files)
 
     def is_equal():
-        paths = {path_of(name.encode()).decode().removeprefix(world.top): content for name, content in mirror.items()}
+        paths = {path.removeprefix(world.top): content for path, content in mirror.items()}
         found = {name: content for name, content in paths.items() if name and not name.endswith("/")}
         require(found == wanted, f"the names or contents of {[*found]} and {[*wanted]} differ")
         return True
