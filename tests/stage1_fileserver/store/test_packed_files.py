@@ -28,6 +28,7 @@ from raftnode.versions import ReleaseTooOld
 from tests.support.effort import first
 from tests.support.store import commands as do
 from tests.support.store.commands import SECOND_US, propose, run, write
+from tests.support.store.net import net_days
 from tests.support.store.packing import EAGER, NEVER, filled, load, remaining, sealing, store_with
 
 PARTS = "a", "b", "c", "/", "/", " ", "#", "%", "%20", "\t", "é", "\N{NO-BREAK SPACE}"
@@ -312,6 +313,7 @@ class TestBlobs:
     def store(self):
         """A store whose four packed files share one blob."""
         store = store_with(EAGER)
+        run(store, net_days(0))  # The safety net would keep the blob of deleted files.
         run(store, write(b"a", b"medium" * 900), sealing(b"a"), *(do.copy(b"a", name) for name in (b"b", b"c", b"d")))
         assert store.table.files.packed.files == 4
         return store
