@@ -22,7 +22,7 @@ from fileserver.config import (
     server_at,
     with_s3,
 )
-from fileserver.config.addresses import parse_hosts, resolve
+from fileserver.config.addresses import is_loopback, parse_hosts, resolve
 from raftnode.network.tls.files import TlsFiles
 
 pytestmark = pytest.mark.covered
@@ -418,3 +418,8 @@ def test_the_settings_of_a_server_that_has_joined() -> None:
     ):
         with pytest.raises(ConfigError, match=why):
             parse_config(json.dumps(json.loads(joined.to_json()) | mistake))
+
+
+def test_only_localhost_and_loopback_addresses_are_known_to_be_local() -> None:
+    assert all(map(is_loopback, ("localhost", "127.0.0.2", "::1")))
+    assert not any(map(is_loopback, ("files.example", "10.0.0.1")))
