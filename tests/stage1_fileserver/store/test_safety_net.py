@@ -449,3 +449,8 @@ def test_the_shortcut_gives_a_first_overwrite_the_rows_of_the_general_path(store
         at(each, 2, c.by(anna, c.together(*(c.write(name, b"old") for name in names))))
         at(each, 3, *(c.by(ben, wrap(c.write(name, b"newer"))) for name in names))
     assert [*store.net.rows.index.all_rows()] == [*general.net.rows.index.all_rows()]
+
+
+@pytest.mark.parametrize(("total", "level"), [(100, 30), (40, 30), (30, 20), (9, 4)])
+def test_only_the_largest_folders_are_cut(total, level):
+    assert net_excess.level_for([30, 10], total) == level
