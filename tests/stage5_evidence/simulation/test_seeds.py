@@ -61,6 +61,13 @@ def test_a_rotated_log_is_not_opened_under_its_former_name() -> None:
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
+@pytest.mark.slow
+def test_a_snapshot_does_not_shorten_the_history() -> None:
+    """A server loads a snapshot just when only the rest of a transaction keeps 256 changes from being forgotten."""
+    outcome = run(Trial(seed=104, duration_us=60 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
 def test_recycled_segments_are_not_leftovers() -> None:
     """This run ends with a full reserve and two recycled segments, and its limit for the log is the lowest."""
     outcome = run(Trial(seed=1_790_349, duration_us=10 * SECOND_US))
