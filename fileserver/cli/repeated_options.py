@@ -11,7 +11,7 @@ import click
 def refuse_repeated_options(command: click.Command, words: list[str], parent: click.Context) -> None:
     """Raise UsageError if the words give different values to an option of a command, or of its subcommand."""
     context = click.Context(command, parent, command.name, **command.context_settings)
-    if separated := getattr(command, "separated", None):  # It runs another program, which has options of its own.
+    if separated := getattr(command, "separated", None):  # `lock` runs a program that has options of its own.
         words = separated(words)
     single = [each for each in command.params if _takes_one_value(each)]
     collecting = copy(command)

@@ -256,7 +256,7 @@ async def _emptied_folder(client: Remote, path: bytes, rules: Rules) -> bytes | 
     """Return the folder that ``--delete`` mirrors although nothing has this path now, if there is one."""
     folder = as_folder(path)
     if path != folder:
-        await client.list(name_of(folder), limit=1)  # This raises if the permission is what is missing.
+        await client.list(name_of(folder), limit=1)  # The listing raises if a permission is missing.
     return folder if rules.deletes and await client.has_had_files(folder) else None
 
 

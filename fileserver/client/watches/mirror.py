@@ -53,7 +53,7 @@ class Mirroring:
         has_grace: bool = False,
     ) -> None:
         """``on_update`` gets each new snapshot before it replaces `snapshot`. For ``has_grace``, see `OutageGrace`."""
-        self.key_prefix: Final = path_of(encode_prefix(prefix)).decode(errors="ignore")  # It may split a character.
+        self.key_prefix: Final = path_of(encode_prefix(prefix)).decode(errors="ignore")  # Bytes may end halfway.
         self.snapshot = Snapshot(0, {}, {}, 0, prefix=self.key_prefix)
         self.error: Exception | None = None
         """What keeps the mirror from being updated, if that is something other than an unreachable cluster."""

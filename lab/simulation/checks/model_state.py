@@ -113,7 +113,7 @@ class Draft:
     """The one that is being executed; None while files expire."""
     commands: Sequence[Command] = ()
     position: int = 0
-    """That of `command` in `commands`."""
+    """The index of `command` in `commands`."""
     reported: object = None
     """The server's result, from which only the safety net's part is taken; see :mod:`lab.simulation.checks.net`."""
     broken_lock: Error | None = None

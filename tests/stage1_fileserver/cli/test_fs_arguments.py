@@ -53,7 +53,7 @@ USES = {
 }
 """How each command is given something that exists."""
 CREATING = {"write", "cas", "append", "incr", "mkdir", "users add", "users set", "users change"}
-"""These take any new name. Permissions have tests of their own."""
+"""The commands that take any new name. Permissions have tests of their own."""
 
 
 @pytest.fixture(scope="module")

@@ -62,7 +62,7 @@ def test_text_that_names_a_local_file_of_the_same_type_is_refused(fs: Run, tmp_p
     (tmp_path / "dump.sql").write_text("the database")
     assert fs("write", "in/monday.sql", tmp_path / "dump.sql").returncode == 2
     assert fs("stat", "in/monday.sql").returncode == 1
-    assert fs("append", "in/done.sql", tmp_path / "dump.sql").returncode == 0  # This may be a list of files.
+    assert fs("append", "in/done.sql", tmp_path / "dump.sql").returncode == 0  # The target may list files.
 
 
 @pytest.mark.parametrize("change", [["write", "in/x"], ["cas", "in/x", "{version}"]])

@@ -372,7 +372,7 @@ def test_everything_works_with_the_keyboard(cluster: ProcessCluster, visit: Visi
     keyboard.press("Escape")
     expect(page.get_by_role("grid", name="Files")).to_be_focused()
     keyboard.press("Delete")
-    page.get_by_role("dialog").get_by_role("button", name="Delete").press("Enter")  # It has unsaved text.
+    page.get_by_role("dialog").get_by_role("button", name="Delete").press("Enter")  # The file has unsaved text.
     expect(page.get_by_text("Deleted keys/first.txt")).to_be_visible()
 
 

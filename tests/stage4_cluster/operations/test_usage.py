@@ -22,7 +22,7 @@ async def test_the_parts_add_up_and_shared_content_counts_once(make_cluster: Mak
     cluster = make_cluster(1)
     await cluster.start()
     address = f"127.0.0.1:{cluster.port(1)}"
-    turn_off_net(address)  # Its versions count as kept.
+    turn_off_net(address)  # The net's versions count as kept.
     with Client(address, timeout_seconds=60) as client:
         client.keep("kept/")
         for name, size_mib in (("kept/a", 2), ("kept/a", 1), ("deleted", 3)):

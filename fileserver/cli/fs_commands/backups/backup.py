@@ -215,7 +215,7 @@ def _back_up_into(
                 _print_as_json(str(saved.path), saved.dump, bar, new_bytes=saved.fetched_bytes, **more)
             else:
                 summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
-                if others:  # That is normal after a restore, so it is no warning.
+                if others:  # Other clusters' backups are normal after a restore, so this is no warning.
                     why = "these backups may be of another cluster, so --keep neither counts nor removes them"
                     summary += f"; {why}: {', '.join(others)}"
                 print(one_line(summary, sys.stdout), flush=True)

@@ -185,7 +185,7 @@ def _report_buckets(plan: UndoPlan) -> None:
 
 def _report_postponed(plan: UndoPlan) -> None:
     files = shown(describe_files(plan.postponed), sys.stderr)
-    warn(f"left for the next run, because only so much can come from the history at once: {files}; run this again")
+    warn(f"left for the next run, because the history supplies only one transaction: {files}; run this again")
 
 
 def _program(cluster: ClusterAccess) -> str:

@@ -175,4 +175,4 @@ def _fields(body: bytes) -> tuple[tuple[str, Any], ...]:
 def _prefixes(field: str, value: Any) -> list[bytes]:
     if type(value) is not list or not all(type(each) is str for each in value):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{field} must be a list of prefixes, as in {_EXAMPLE}")
-    return [encode_any_name(each) if each else b"" for each in value]  # They are names, as in the list of users.
+    return [encode_any_name(each) if each else b"" for each in value]  # Prefixes are names, as in GET /users.

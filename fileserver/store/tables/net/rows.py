@@ -90,7 +90,7 @@ class NetRows(VersionTable):
             return False
         since, creator = creation
         date_us, clock_us = now
-        # These are the `NUMBERS` of the two rows. Named tuples would take back much of the gain.
+        # The tuples hold the `NUMBERS` of the two rows. Named tuples would take back much of the gain.
         ended: tuple[int, ...] = (old_version, old_version, since, modified_us, version, date_us, clock_us)
         ended += (size, modified_us, size, FOREVER, 0)
         leaf.insert(at, name, KEPT | HAS_CONTENT, ended, (content, (), creator, ()), UNPROTECTED)

@@ -169,7 +169,7 @@ def _use_up_blob_numbers(machines: Machines, cluster: ClusterOnMachines) -> Path
 
     cluster.launch(1, directory=directory)
     cluster.start()
-    retry(cluster.ports[0], lambda connection: connection.execute("set-net 0"))  # It would keep the deleted blobs.
+    retry(cluster.ports[0], lambda connection: connection.execute("set-net 0"))  # The net would keep deleted blobs.
     changes = [write(f"early/{n}", machines.random.randbytes(4200)) for n in range(_BLOBS_BEFORE_FOLDERS)]
     _fill(cluster, Ledger(), changes)
     wait_until("the blobs are written", lambda: blob_count() > _BLOBS_BEFORE_FOLDERS - 300)
