@@ -169,6 +169,7 @@ def test_the_model_charges_reverts_as_the_store_does(seed: int) -> None:
     model, store = FilesModel(), Store()
     model.cluster_version = SUPPORTED_VERSION if seed % 4 else PREVIOUS_VERSION
     store.upgrade(model.cluster_version)
+    model.has_net = bool(store.net.age_us)
 
     def next_proposal() -> Proposal:
         name, other = choose([(b"a", b"b"), (b"b", b"a")])
@@ -187,8 +188,7 @@ def test_the_model_charges_reverts_as_the_store_does(seed: int) -> None:
     proposals = [Proposal((c.SetRule(b"", 1, 0, 0),)), Proposal((c.SetQuota(b"", 60, 0),))]
     for index in range(1, 150):
         payload = encode(*proposals, cluster_version=model.cluster_version, date_us=index)
-        model.apply(index, index, 1, payload)
-        run(store, *proposals, clock_us=index, date_us=index)
+        model.apply(index, index, 1, payload, run(store, *proposals, clock_us=index, date_us=index))
         kept_bytes, _ = model.kept.charges(b"")
         used_bytes = store.table.quotas.by_prefix[b""].used_bytes
         assert (store.version, used_bytes) == (model.version, store.bytes + kept_bytes), proposals
