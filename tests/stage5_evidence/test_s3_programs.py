@@ -97,7 +97,7 @@ def test_opentofu_with_encrypt_after_the_leader_is_killed(run, s3, servers, lead
 
 @needs("terragrunt", "tofu")
 def test_terragrunt_creates_its_bucket(run, s3, tmp_path):
-    recipe = re.search(r"(?ms)^remote_state \{.*?^\}\n", (ROOT / "docs" / "s3.md").read_text())[0]
+    recipe = re.search(r"(?ms)^remote_state \{.*?^\}\n", (ROOT / "docs" / "s3-tools.md").read_text())[0]
     (tmp_path / "terragrunt.hcl").write_text(recipe)
     (tmp_path / "main.tf").write_text(OUTPUT)
     run("terragrunt backend bootstrap")

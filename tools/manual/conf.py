@@ -26,7 +26,6 @@ REDIRECTS = {
     "docs/reference/joining": "docs/reference/setup",
     "docs/reference/lifetimes": "docs/client",
     "docs/reference/requests": "docs/reference/protocol",
-    "docs/reference/s3": "docs/s3",
     "docs/reference/secrets": "docs/security",
     "docs/reference/security": "docs/security",
     "docs/reference/standalone": "docs/minio",

@@ -63,5 +63,5 @@ def test_readers_find_their_page_in_the_sidebar_and_by_searching(manual: Page) -
     assert {path: sidebar_heading(manual, path) for path in READERS} == READERS
     assert {query: first_result(manual, query) for query in FIRST_RESULTS} == FIRST_RESULTS
 
-    manual.goto(manual.url.partition("search.html")[0] + "docs/reference/s3.html#lifecycle-rules")
-    manual.wait_for_url("**/docs/s3.html#lifecycle-rules")
+    manual.goto(manual.url.partition("search.html")[0] + "docs/protocol.html#status")
+    manual.wait_for_url("**/docs/reference/protocol.html#status")

@@ -150,7 +150,7 @@ ELSEWHERE = [
     ("memcached.md", "FailoverCache"),
     ("memcached.md", "SignedInClient"),
     ("raft.md", "Messenger"),
-    ("s3.md", "import boto3"),
+    ("s3-tools.md", "import boto3"),
     ("s3-web.md", "generate_presigned_url"),
     ("webhooks.md", "HTTPServer"),
 ]

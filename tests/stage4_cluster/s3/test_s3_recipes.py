@@ -1,4 +1,4 @@
-"""Follow the recipes of docs/s3.md with the real programs, where they are installed. Only the address is replaced."""
+"""Follow docs/s3.md and docs/s3-tools.md with the real programs, if installed. Only the address is replaced."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/s3.md as a reader would."""
+"""Runs the examples of docs/s3.md and docs/s3-tools.md as a reader would."""
 
 import re
 import shlex
@@ -11,8 +11,9 @@ from tests.support.processes import Process
 from tests.support.s3.public_bucket import S3_OFFSET
 
 PAGE = (ROOT / "docs" / "s3.md").read_bytes()
-BLOCKS = re.findall(r"^```\w+\n(.*?)^```", PAGE.decode(), re.MULTILINE | re.DOTALL)
-SETTINGS = re.findall(r"^\|.*\| `([^`]*)` \|$", PAGE.decode(), re.MULTILINE)
+TOOLS = (ROOT / "docs" / "s3-tools.md").read_text()
+BLOCKS = re.findall(r"^```\w+\n(.*?)^```", PAGE.decode() + TOOLS, re.MULTILINE | re.DOTALL)
+SETTINGS = re.findall(r"^\|.*\| `([^`]*)` \|$", TOOLS, re.MULTILINE)
 """The cells of the table of programs that consist of code."""
 
 
@@ -42,7 +43,7 @@ class Reader:
         }
 
     def block(self, text):
-        """Return the only block or setting of the page that has this text."""
+        """Return the only block or setting of the pages that has this text."""
         (block,) = (each for each in BLOCKS + SETTINGS if text in each)
         return re.sub(r"https?://[\w.]+:8380", self._endpoint, block)
 
@@ -68,7 +69,7 @@ class Reader:
 
 
 class SecureReader(Reader):
-    """Somebody who has logged in to a new cluster from ``init``, and has followed the page up to its first upload."""
+    """Somebody who has logged in to a new cluster from ``init``, and has anna's key and the cluster's CA."""
 
     def __init__(self, site, home):
         server = site.found()
