@@ -28,7 +28,7 @@ REDIRECTS = {
     "docs/reference/requests": "docs/reference/protocol",
     "docs/reference/secrets": "docs/security",
     "docs/reference/security": "docs/security",
-    "docs/reference/standalone": "docs/minio",
+    "docs/reference/standalone": "docs/reference/minio",
     "docs/reference/sync": "docs/sync",
     "docs/reference/upgrading": "docs/upgrading",
     "docs/reference/versions": "docs/versions",

@@ -1,4 +1,5 @@
-# One server without TLS. docs/minio.md has the instructions, and translates the values of MinIO's charts.
+# One server without TLS. docs/helm.md has the instructions, and docs/reference/minio.md translates the values
+# of MinIO's charts.
 
 # The chart obeys global.imageRegistry, global.imagePullSecrets, global.storageClass and global.defaultStorageClass.
 

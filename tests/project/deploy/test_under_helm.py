@@ -118,10 +118,10 @@ def yaml_in_guide(beginning: str, page: str) -> str:
 
 
 def create_application_chart(machine: ContainerMachine) -> None:
-    dependency = yaml_in_guide("dependencies:", "minio.md")
+    dependency = yaml_in_guide("dependencies:", "helm.md")
     files = {
         "Chart.yaml": f"apiVersion: v2\nname: shop\nversion: 1.0.0\n{dependency}",
-        "values.yaml": yaml_in_guide("quintet:", "minio.md"),
+        "values.yaml": yaml_in_guide("quintet:", "helm.md"),
         "webhooks.yaml": yaml_in_guide("quintet:", "webhooks.md"),
         "templates/pod.yaml": APPLICATION,
     }
@@ -149,7 +149,7 @@ def await_service(machine: ContainerMachine, name: str) -> None:
 
 def restore_to_new_claim(machine: ContainerMachine) -> str:
     """Return the claim's name. The backup has a public bucket, for which the guide asks for ``--yes``."""
-    script = guide("RESTORED=", "minio.md").replace("restore -", "restore --yes -")
+    script = guide("RESTORED=", "helm.md").replace("restore -", "restore --yes -")
     return machine.run(in_shop(f"BACKUP=~/chosen\n{script}")).split()[-1]
 
 
@@ -162,12 +162,12 @@ def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
         return machine.run(application(CHECK, variables)).split()
 
     create_application_chart(machine)
-    run(guide("helm dependency update", "minio.md"))
+    run(guide("helm dependency update", "helm.md"))
     copy_boto3_to_application(machine)
     await_service(machine, "shop-quintet")
     machine.run(application(UPLOAD))
     assert checked_buckets() == ["assets", "uploads"]
-    run(guide("mv ~/quintet.new", "minio.md"))
+    run(guide("mv ~/quintet.new", "helm.md"))
     assert run("mv ~/quintet-*.backup ~/chosen; stat --format %a ~/chosen") == "600"
 
     run("kubectl delete pod shop-quintet-0")
@@ -194,7 +194,7 @@ def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
     run("kubectl get pvc shop-quintet")
 
     old_pod = run("kubectl get pod shop-quintet-0 -o jsonpath={.metadata.uid}")
-    run(guide("kubectl rollout restart", "minio.md"))
+    run(guide("kubectl rollout restart", "helm.md"))
     assert run("kubectl get pod shop-quintet-0 -o jsonpath={.metadata.uid}") != old_pod
     run("helm uninstall shop --cascade foreground --wait")
 
@@ -215,7 +215,7 @@ def test_a_webhook_misses_no_upload(machine: ContainerMachine) -> None:
     with_webhooks = f"{UPGRADE} --values webhooks.yaml"
     machine.run("kubectl delete pvc,secret --all; rm -rf ~/shop")
     create_application_chart(machine)
-    run(guide("helm dependency update", "minio.md"))
+    run(guide("helm dependency update", "helm.md"))
     copy_boto3_to_application(machine)
     await_service(machine, "shop-quintet")
     upload("existing.jpg")

@@ -24,7 +24,7 @@ EXAMPLES = [
     ("first-hour.md", "call the plumber"),
     ("http.md", "MOVE"),
     ("http.md", "cart: 1"),
-    ("minio.md", "photos//avatars/"),
+    ("minio-migration.md", "photos//avatars/"),
     ("sync.md", "cat.jpg"),
 ]
 LOCAL_FILES = ["report.pdf", "cat.jpg", "photos/dog.jpg"]

@@ -1,4 +1,4 @@
-"""Run the commands of docs/minio.md against MinIO and a cluster from ``init``. Only the addresses are replaced."""
+"""Follow docs/minio-migration.md with MinIO and a cluster from ``init``. Only the addresses are replaced."""
 
 import os
 import re
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 
 SECRET = "7c1e94b0d3a85f26e07b49c2"
 FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
-BLOCKS = re.findall(r"(?s)```sh\n(.*?)```", (ROOT / "docs/minio.md").read_text())
+BLOCKS = re.findall(r"(?s)```sh\n(.*?)```", (ROOT / "docs/minio-migration.md").read_text())
 PASSES = {"mc": ("mc alias set old", "mc diff"), "rclone": ("rclone config", "--ignore-times old")}
 OFFLINE = {"AWS_EC2_METADATA_DISABLED": "true", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MC_UPDATE": "off"}
 
