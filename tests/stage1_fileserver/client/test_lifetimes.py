@@ -1,4 +1,4 @@
-"""The last table of docs/client.md: each object meets a fork, a second caller, a signal and close."""
+"""The last table of docs/reference/client.md: each object meets a fork, a second caller, a signal and close."""
 
 import asyncio
 import contextvars

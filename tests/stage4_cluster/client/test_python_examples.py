@@ -67,6 +67,8 @@ SCENARIOS = {
         then="assert Path('copy.mp4').read_bytes() == video",
     ),
     ("client.md", "drafts/"): Scenario(after={"letters/to do": "call the bank"}, prints="letters/to do call the bank"),
+    ("client.md", "stock/apples"): Scenario(after={"stock/apples": "9"}),
+    ("client.md", "orders/17"): Scenario(after={"orders/17": "paid"}),
     ("client.md", "client.put"): Scenario(
         before={"www/old": ""},
         given="from pathlib import Path; Path('public').mkdir(exist_ok=True); Path('public/a').write_text('new')",
