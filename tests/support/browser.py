@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -122,3 +123,23 @@ def lose_next_response(page: Page, method: str, url_pattern: str) -> None:
         route.abort()
 
     page.route(url_pattern, lose)
+
+
+@contextmanager
+def held_request(page: Page, method: str, url_pattern: str) -> Iterator[None]:
+    """Hold back the next matching request until the block ends."""
+    held: list[Route] = []
+
+    def hold(route: Route) -> None:
+        if held or route.request.method != method:
+            route.fallback()
+        else:
+            held.append(route)
+
+    page.route(url_pattern, hold)
+    yield
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not held:
+        assert time.monotonic() < deadline, f"the page hasn't sent {method} {url_pattern}"
+        page.wait_for_timeout(10)
+    held[0].continue_()

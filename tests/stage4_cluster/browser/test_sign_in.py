@@ -15,7 +15,7 @@ from playwright.sync_api import expect
 
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
-from tests.support.browser import Visit, sign_in
+from tests.support.browser import Visit, held_request, sign_in
 from tests.support.clusters import ProcessCluster
 
 
@@ -53,6 +53,14 @@ def test_signing_in_and_out(cluster: ProcessCluster, visit: Visit, token: str) -
     page.get_by_role("button", name="anna").click()
     page.get_by_role("button", name="Sign out").click()
     expect(form).to_contain_text("This cluster shows its files only to its users.")
+
+
+def test_a_token_can_be_corrected_while_a_wrong_one_is_being_checked(visit: Visit, token: str) -> None:
+    page = visit("#/files/", expected=("401",))
+    with held_request(page, "POST", "**/session"):
+        sign_in(page, "anna", "wrong")
+        sign_in(page, "anna", token)
+    expect(page.get_by_role("link", name="conf/")).to_be_visible()
 
 
 def test_an_open_dialog_outlasts_a_sign_in(visit: Visit, token: str) -> None:

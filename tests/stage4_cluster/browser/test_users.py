@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.errors import DeniedError
-from tests.support.browser import button, expect_copied, lose_next_response, manage
+from tests.support.browser import button, expect_copied, held_request, lose_next_response, manage
 from tests.support.s3_clients import s3_client
 
 
@@ -137,6 +137,27 @@ def test_buckets_and_all_files_are_chosen_from_a_list(page, operator):
     assert [(user.read, user.write) for user in operator.users.list() if user.name == "anna"] == [
         ((b"",), (b"photos/",))
     ]
+
+
+def test_typing_all_files_in_any_case_chooses_them(page, operator):
+    button(page, "Add a user").click()
+    page.keyboard.type("anna")
+    page.get_by_label("Bucket or folder").fill("all files")
+    expect(page.get_by_role("dialog")).to_contain_text("the files in every bucket")
+    page.keyboard.press("Enter")
+    button(page, "Done").click()
+    assert [user.write for user in operator.users.list() if user.name == "anna"] == [(b"",)]
+
+
+def test_a_name_can_be_corrected_while_a_taken_one_is_being_tried(page, operator):
+    button(page, "Add a user").click()
+    page.get_by_label("Bucket or folder").fill("photos/")
+    with held_request(page, "PUT", "**/users/*"):
+        for name in ("root", "anna"):
+            page.get_by_role("dialog").get_by_label("Name").fill(name)
+            page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog", name="Added anna")).to_be_visible()
+    assert names(operator) == ["anna", "root"]
 
 
 def test_a_replaced_key_can_stay_valid_for_a_while(page, server, operator):

@@ -19,20 +19,32 @@ export async function showSignInPage({ prompt, name, declining, signIn, signedIn
   const user = field("user", { value: name, autocomplete: "username", autocapitalize: "off", spellcheck: "false" });
   const token = field("token", { type: "password", autocomplete: "current-password" });
   const problem = element("p", { class: "problem", role: "alert" });
-  let running = null;
+  /** The credentials that were submitted last, until they have been checked. */
+  let wanted = null;
 
-  const submit = async () => {
-    const credentials = { user: user.value.trim(), token: token.value.trim() };
+  const check = async (credentials) => {
     if (!credentials.user || !credentials.token) throw new Error("Enter your user name and your token.");
     if (!(await signIn(credentials))) throw new Error("There is no such user, or the token is wrong.");
     finish(true);
   };
+  // One check runs at a time, and a correction that is submitted meanwhile follows it.
+  const checkWanted = async () => {
+    const credentials = wanted;
+    try {
+      await check(credentials);
+    } catch (error) {
+      const isCorrected = wanted.user !== credentials.user || wanted.token !== credentials.token;
+      if (isCorrected && form.isConnected) return checkWanted();
+      setText(problem, error.message);
+    }
+    wanted = null;
+  };
   const onsubmit = (event) => {
     event.preventDefault();
     setText(problem, "");
-    running ??= submit()
-      .catch((error) => setText(problem, error.message))
-      .finally(() => (running = null));
+    const isChecking = wanted !== null;
+    wanted = { user: user.value.trim(), token: token.value.trim() };
+    if (!isChecking) checkWanted();
   };
   const form = element(
     "form",

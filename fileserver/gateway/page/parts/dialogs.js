@@ -40,7 +40,9 @@ export function ask({ title, content, buttons, check = () => null, run = null, .
   );
   const dialog = element("dialog", { "aria-labelledby": heading.id, class: kind, closedby: !canEscape && "none" }, form);
   let running = null;
+  let isEdited = false;
   const runAndClose = async (name) => {
+    isEdited = false;
     try {
       if ((await run(name)) === false) return;
       dialog.returnValue = name;
@@ -50,7 +52,10 @@ export function ask({ title, content, buttons, check = () => null, run = null, .
       else notify(error.message, { isProblem: true });
     }
   };
+  form.addEventListener("input", () => (isEdited = true));
   form.addEventListener("submit", (event) => {
+    // A correction follows the answer that is still being tried, whereas a double click counts once.
+    if (isEdited) running?.then(() => dialog.open && form.requestSubmit(event.submitter));
     const why = check(event.submitter.value);
     fill(problem, why);
     if (why !== null || run !== null) event.preventDefault();

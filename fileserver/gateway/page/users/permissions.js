@@ -140,7 +140,7 @@ function prefixIn(field) {
   if (isUnchanged(field)) return field.dataset.prefix;
   if (field.value === "") return null;
   if (/[^/]\/*\*$/.test(field.value)) return field.value.slice(0, -1);
-  return field.value === ALL_FILES ? "" : asFolder(field.value);
+  return field.value.toLowerCase() === ALL_FILES.toLowerCase() ? "" : asFolder(field.value);
 }
 
 /** Return whether a field still shows an existing prefix, which needn't be a folder. */
