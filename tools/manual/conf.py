@@ -17,7 +17,6 @@ REDIRECTS = {
     "docs/examples/wordcount": "docs/examples/wordcount/README",
     "docs/performance": "docs/reference/performance",
     "docs/protocol": "docs/reference/protocol",
-    "docs/reference/choosing-files": "docs/sync",
     "docs/reference/earlier-releases": "CHANGELOG",
     "docs/reference/files": "docs/files",
     "docs/reference/fs": "docs/fs",
@@ -28,9 +27,7 @@ REDIRECTS = {
     "docs/reference/secrets": "docs/security",
     "docs/reference/security": "docs/security",
     "docs/reference/standalone": "docs/reference/minio",
-    "docs/reference/sync": "docs/sync",
     "docs/reference/upgrading": "docs/upgrading",
-    "docs/reference/versions": "docs/versions",
 }
 """The site's entrance, and the former addresses of pages that have moved."""
 COMMANDS = "docs/reference/commands"

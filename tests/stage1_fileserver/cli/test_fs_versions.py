@@ -389,12 +389,13 @@ def test_a_mirror_ignores_the_deletion_of_a_missing_file(client):
 def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
-    def blocks(heading):
-        return ["\n".join(line for line, _ in block) for block in examples("versions.md", heading)]
+    def blocks(heading, page="versions.md"):
+        return ["\n".join(line for line, _ in block) for block in examples(page, heading)]
 
-    headings = "Rules", "The past", "After a mistaken delete", "Going back in time"
-    rules, past, mistake, going_back = ("\n".join(blocks(heading)) for heading in headings)
-    investigation, recovery = blocks("After a stolen key")
+    rules = "\n".join(blocks("Kept versions") + blocks("Rules"))
+    past, going_back = ("\n".join(blocks(heading)) for heading in ("The past", "Going back in time"))
+    (mistake,) = blocks("After a mistaken delete", "undo.md")
+    investigation, recovery = blocks("After a stolen key", "undo.md")
 
     def follow(block, version=0):
         """Run the commands, with an instant of this test in place of each of the guide's."""

@@ -10,7 +10,7 @@ import pytest
 from fileserver.client import Client
 from fileserver.testing import cluster
 from tests.support.clusters import noise
-from tests.support.deployment.manual import blocks
+from tests.support.deployment.guides import examples
 from tests.support.markers import needs
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
@@ -44,8 +44,7 @@ def follow(fs):
     """Run the commands of a section, and return their results."""
 
     def run(heading):
-        lines = "".join(blocks("safety-net.md", heading)).splitlines()
-        return [fs(*shlex.split(line)[1:]) for line in lines]
+        return [fs(*shlex.split(line)[1:]) for block in examples("safety-net.md", heading) for line, _ in block]
 
     return run
 
@@ -74,7 +73,7 @@ def test_a_folder_that_the_aws_cli_has_deleted_comes_back(servers, follow, tmp_p
     before = aws("s3api", "head-object", "--bucket", "photos", "--key", "2026/video")
     aws("s3", "rm", "--recursive", "s3://photos/2026/")
 
-    deleted, log, undo = follow("Somebody has deleted a folder")
+    deleted, log, undo = follow("The safety net")
     assert deleted.stdout.split() == [b"2026/cat.jpg", b"2026/video"]
     assert (log.stdout.count(b"delete"), undo.returncode) == (2, 0)
     aws("s3", "cp", "--recursive", "s3://photos", "down")

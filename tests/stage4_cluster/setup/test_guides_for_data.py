@@ -23,6 +23,14 @@ def reader(tmp_path, monkeypatch):
 
 
 @pytest.mark.usefixtures("released_only")
+def test_the_first_undo_needs_no_preparation(reader):
+    reader.add_user("anna", "--write undo-demo/")
+    reader.log_in("anna")
+    (block,) = examples("undo.md", "Undoing a mistake")
+    assert reader.follow(block)[-1] == "call the bank"
+
+
+@pytest.mark.usefixtures("released_only")
 def test_an_ordinary_user_follows_the_guide_to_undo(reader):
     reader.run("quintet-fs keep photos/ --days 30")
     for user in "anna", "cleanup":
@@ -49,12 +57,13 @@ def test_an_ordinary_user_follows_the_guide_to_undo(reader):
 
 @pytest.mark.usefixtures("released_only")
 def test_an_admin_and_an_ordinary_user_follow_the_guide_to_kept_versions(reader):
-    def follow(heading):
-        for block in examples("versions.md", heading):
+    def follow(heading, page="versions.md"):
+        for block in examples(page, heading):
             reader.follow(block)
 
     for user in "anna", "deploy":
         reader.add_user(user, "--write shop/")
+    follow("Kept versions")
     follow("Rules")
 
     reader.log_in("anna")
@@ -64,7 +73,7 @@ def test_an_admin_and_an_ordinary_user_follow_the_guide_to_kept_versions(reader)
     reader.replacements |= {"'2026-05-04 09:00'": "1", "24h": "1"}
     follow("The past")
     assert Path("yesterday/prices.json").read_text() == '{"tea": 3}'
-    follow("After a mistaken delete")
+    follow("After a mistaken delete", "undo.md")
     reader.run("quintet-fs write shop/prices.json broken")
     reader.run("quintet-fs write shop/debug.log started")
     follow("Going back in time")
@@ -72,7 +81,7 @@ def test_an_admin_and_an_ordinary_user_follow_the_guide_to_kept_versions(reader)
     reader.log_in("deploy")
     reader.replacements["1208"] = reader.run("quintet-fs write shop/prices.json scrambled").strip()
     reader.log_in("admin")
-    follow("After a stolen key")
+    follow("After a stolen key", "undo.md")
     assert reader.run("quintet-fs read shop/prices.json") == '{"tea": 4}'
     reader.run("quintet-fs write shop/settings password")
     reader.run("quintet-fs write shop/settings nothing")
