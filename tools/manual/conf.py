@@ -18,7 +18,6 @@ REDIRECTS = {
     "docs/performance": "docs/reference/performance",
     "docs/protocol": "docs/reference/protocol",
     "docs/reference/earlier-releases": "CHANGELOG",
-    "docs/reference/files": "docs/files",
     "docs/reference/fs": "docs/fs",
     "docs/reference/internal-requests": "fileserver/protocol/README",
     "docs/reference/joining": "docs/reference/setup",

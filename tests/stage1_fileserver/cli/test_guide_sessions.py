@@ -1,4 +1,4 @@
-"""The sessions at the top of docs/fs.md and docs/sync.md show what the commands really print."""
+"""The sessions in docs/files.md, docs/fs.md and docs/sync.md show what the commands really print."""
 
 import re
 import shlex
@@ -22,4 +22,14 @@ def test_the_page_shows_the_real_output(page, fs, tmp_path, monkeypatch):
     for step in steps:
         command, _, expected = step.partition("\n")
         done = fs(*shlex.split(command))
+        assert (done.stdout + done.stderr).decode().splitlines() == expected.splitlines()
+
+
+def test_the_sessions_of_the_guide_to_files_continue_each_other(fs):
+    sessions = re.findall(r"(?s)```console\n(.*?)```", (DOCS / "files.md").read_text())
+    steps = "".join(sessions).split("$ quintet-fs ")[1:]
+    assert steps
+    for step in steps:
+        command, _, expected = step.partition("\n")
+        done = fs(*shlex.split(command.removesuffix(" | cat")))  # The output already goes into a pipe.
         assert (done.stdout + done.stderr).decode().splitlines() == expected.splitlines()
