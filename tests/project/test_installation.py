@@ -96,7 +96,7 @@ def check_only_the_product(environment: Path) -> None:
 
 
 def check_first_screen(environment: Path, directory: Path) -> None:
-    """Follow the README on five servers: converse, kill the leader, and restart it."""
+    """Follow the README on five servers: converse, undo, kill the leader, and restart it."""
     programs, ports = environment / "bin", reserve()
     fs = programs / "quintet-fs", "--servers", ",".join(f"127.0.0.1:{ports.first + each}" for each in range(5))
     conversation = re.search(r"(?s)\$ nc localhost 8080\n(.*?)```", (ROOT / "README.md").read_text())[1]
@@ -120,13 +120,14 @@ def check_first_screen(environment: Path, directory: Path) -> None:
             text, _, comment = map(str.strip, line.partition("#"))
             if "seconds later" in comment:
                 time.sleep(3)  # As the README says: the file expires meanwhile.
-            if "kill the leader" in comment:
-                os.kill(int((directory / f"data/server-{leader}/pid").read_text()), signal.SIGKILL)
             if is_content or text[0].isupper():
                 assert replies.readline().strip() == text
             else:
                 connection.sendall(f"{text}\r\n".encode())
             is_content = text.startswith("CONTENTS")
+        run(*fs, "undo", "greeting", "--since", "1h", "--only-deletes")
+        os.kill(int((directory / f"data/server-{leader}/pid").read_text()), signal.SIGKILL)
+        assert run(*fs, "read", "greeting") == "good day"
         start(programs / "quintet-fileserver", "--config", "data/cluster.json", "--id", leader)
         run(*fs, "health", "--wait", "1m")
 

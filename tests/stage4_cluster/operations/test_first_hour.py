@@ -1,8 +1,7 @@
 """Follow the README and then docs/first-hour.md on one cluster, as a non-root user, at the released cluster version.
 
 Only the ports and the temporary directory are replaced. The leader that gets killed is always server 1, because the
-examples use its ports. Other tests cover the installation, ``bin/test``, the single server with S3, and the
-commands that need sudo.
+examples use its ports. Other tests cover the installation, ``bin/test``, and the commands that need sudo.
 """
 
 import os
@@ -113,16 +112,18 @@ def reader():
 
 def test_the_readme_and_then_the_first_hour(reader):
     assert int(reader.type("id -u")) != 0
-    start, conversation, kill, restart, upload, fs, s3, python, _one, _undo, _sudo, mount = BLOCK.findall(README)
+    start, conversation, undo, kill, restart, fs, s3, python, _sudo, mount = BLOCK.findall(README)
     cluster = reader.start_cluster(start)
-    converse(reader, conversation, kill)
+    converse(reader, conversation)
+    assert reader.type(undo).endswith("good day")
+    assert reader.type(f"bin/fs leader --to 1\n{kill}").endswith("good day")
+    assert reader.type("echo $leader") == "1\n"
     run_python = f".venv/bin/python -c {shlex.quote(python)}"
     assert reader.type(run_python) == "created invoice 1\n", "it fails over while server 1 is down"
-    reader.type(f"{restart.strip()} >&2 &\nbin/fs health --wait 1m")
+    reader.type(restart)
 
     assert "first-hour.md" in reader.type(fs)
     has_mounted = use_mount(reader, mount)
-    upload_through_s3(reader, upload)
     use_s3(reader, s3)
     copies = [reader.start(run_python) for _ in range(2)]
     assert {copy.stdout.read() for copy in copies} == {"created invoice 2\n", "created invoice 3\n"}
@@ -133,7 +134,7 @@ def test_the_readme_and_then_the_first_hour(reader):
         pytest.skip("the mount needs FUSE; all other steps passed")
 
 
-def converse(reader, conversation, kill):
+def converse(reader, conversation):
     command, *lines = conversation.splitlines()
     nc = reader.start(command.removeprefix("$ "))
     expects_content = False
@@ -141,15 +142,11 @@ def converse(reader, conversation, kill):
         text, _, comment = (part.strip() for part in line.partition("#"))
         if comment == "three seconds later":
             time.sleep(3)
-        if "kill the leader" in comment:
-            reader.type(f"bin/fs leader --to 1\n{kill}")
-            nc = reader.start(re.search(r"`(nc .*?)`", README)[1])
         if expects_content or text.split()[0].isupper():
             assert nc.stdout.readline() == f"{text}\n"
             expects_content = text.startswith("CONTENTS")
         else:
             print(text, file=nc.stdin, flush=True)
-    assert reader.type("echo $leader") == "1\n"
 
 
 def use_mount(reader, block):
@@ -168,17 +165,12 @@ def use_mount(reader, block):
     return True
 
 
-def upload_through_s3(reader, block):
-    if shutil.which("aws"):
-        shutil.copy(ROOT / "LICENSE", reader.home)
-        assert reader.start(block, wrapper=()).wait() == 0
-        assert reader.type("bin/fs read inbox/LICENSE") == (ROOT / "LICENSE").read_text()
-
-
 def use_s3(reader, block):
     if shutil.which("aws"):
         # The CLI may be installed in the home directory of whoever runs the tests, so it runs as that user.
+        shutil.copy(ROOT / "LICENSE", reader.home)
         listing = reader.start(block, wrapper=()).stdout.read()
+        assert reader.type("bin/fs read inbox/LICENSE") == (ROOT / "LICENSE").read_text()
     else:
         endpoint = re.search(r"http://\S+", block)[0]
         listing = reader.type(f"curl {endpoint}/manual")
