@@ -23,8 +23,8 @@ def fs(cluster, *arguments, server=1):
     return done.stdout + done.stderr
 
 
-def blocks_under(heading):
-    section = (ROOT / "docs/bad-day.md").read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
+def blocks_under(page, heading):
+    section = (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(r"(?s)```sh\n(.*?)\n```", section)
 
 
@@ -94,7 +94,7 @@ async def test_a_drill_that_reaches_production_during_a_restart(make_cluster):
     assert "server 1 is running in it" in refused.stderr
 
     production.kill(1, 2, 3)  # To the drill, this looks like an isolated network.
-    await follow(drill, *blocks_under("Rehearsing a recovery"))
+    await follow(drill, *blocks_under("drills.md", "Rehearsing a recovery"))
     assert fs(drill, "read", "order") == "real"
     await production.start()
     fs(production, "health", "--wait", "30s")
@@ -116,7 +116,7 @@ async def test_a_staging_copy_is_independent(make_cluster):
     await production.start()
     await staging.start()
     fs(production, "write", "order", "real")
-    back_up, restore = blocks_under("Creating a staging copy")
+    back_up, restore = blocks_under("drills.md", "Creating a staging copy")
     await follow(production, back_up)
     await follow(staging, restore)
     assert fs(staging, "read", "order") == "real"
@@ -138,7 +138,7 @@ async def test_each_rollback_resets_clients_and_reuses_no_version(make_cluster, 
                 cluster.kill(1)
                 shutil.rmtree(cluster.place(1))
                 shutil.copytree(tmp_path / "snapshot", cluster.place(1))
-                await follow(cluster, blocks_under("Rolling back a VM")[-1])
+                await follow(cluster, blocks_under("bad-day.md", "Rolling back a VM")[-1])
                 assert watch.wait(30).what == "reset"
             assert client.read("order").content == b"old"
             assert client.write("other", b"") > lost_version
