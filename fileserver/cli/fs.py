@@ -19,7 +19,6 @@ from fileserver.cli import common
 from fileserver.cli.common import CONTEXT_SETTINGS, AddressList, PathOption, PlainNumber, ProgramGroup, fail, warn
 from fileserver.cli.fs_commands.completion import NAME_ARGUMENT, complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.content import NotText, TextOutput
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, file_at, skipped_if_unknown
@@ -255,8 +254,7 @@ def _print_file(
     output = text or sys.stdout.buffer
     try:
         if content is None:
-            with explaining_absence(client, name, version):
-                client.read_into(name, output, version=version)
+            client.read_into(name, output, version=version)
         else:
             run(FileWriter(client.session.driver, output).write([content]))
         if text is not None:

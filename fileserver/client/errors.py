@@ -157,11 +157,9 @@ class GoneError(ClientError):
         super().__init__(version)
         self.version = version
         """The oldest version that it remembers."""
-        self.why = ""
-        """Why a rule doesn't have the version either, if one covers the file."""
 
     def __str__(self) -> str:
-        return self.why or f"the history begins with version {self.version}"
+        return f"the history begins with version {self.version}"
 
 
 class UnknownPastError(GoneError):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from codecs import BOM_UTF8
 from collections.abc import Container, Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
@@ -130,8 +129,7 @@ def parse_attributes(encoded: bytes) -> Attributes:
     try:
         values = _decode_json(encoded.decode())
     except (ValueError, RecursionError):
-        advice = ": remove the byte order mark" if encoded.startswith(BOM_UTF8) else ""
-        raise ValueError(f"the attributes aren't valid JSON in UTF-8{advice}") from None
+        raise ValueError("the attributes aren't valid JSON in UTF-8") from None
     return attributes_of(values)
 
 

@@ -88,7 +88,6 @@ _JOIN_BYTES_MAX: Final = 4096
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 _may_announce_content: Final = re.compile(rb"[^A-Za-z\x80-\xff]*[0-9]|noreply|(?i:keep)").fullmatch
 """Whether content may follow a line that ends in this word: a number, or what may come after a byte count."""
-_has_control_character: Final = re.compile(rb"[\x00-\x1f\x7f]").search
 
 
 class Extension(NamedTuple):
@@ -531,15 +530,8 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
 # fmt: on
 
 
-def _without_a_letter(word: bytes) -> set[bytes]:
-    """Return the word, whole and without each letter. For words that are one typo apart, these sets overlap."""
-    return {word[:at] + word[at + 1 :] for at in range(len(word) + 1)}
-
-
 EVERYDAY: Final = (b"read", b"write", b"cas", b"delete", b"append", b"touch", b"stat", b"list", b"help", b"quit")
 """The requests that people see first."""
-_LISTED: Final = dict.fromkeys((*EVERYDAY, *(word for word, syntax in GRAMMAR.items() if syntax.summary), b"once"))
-_TYPOS: Final = {word.decode(): _without_a_letter(word) for word in _LISTED}
 
 
 def find_syntax(words: list[bytes], *, accepts_keys: bool = False) -> tuple[tuple[str, ...], Syntax]:
@@ -562,12 +554,7 @@ def find_syntax(words: list[bytes], *, accepts_keys: bool = False) -> tuple[tupl
         return (), syntax
     if words[0].startswith(TLS_HANDSHAKE):
         raise LineError("this port doesn't speak TLS, nor https", is_end_unknown=True)
-    typed = _without_a_letter(word[:16])  # Cheaper than difflib, since anybody can send a flood of these lines.
-    meant = " or ".join([each for each, typos in _TYPOS.items() if not typos.isdisjoint(typed)][:2])
-    hint = f"did you mean {meant}?" if meant else "try read, write, cas, delete, help or quit"
-    why = Reason.UNKNOWN_REQUEST.text(hint)
-    if _has_control_character(words[0]):
-        why = f"the line begins with a control character, such as Backspace and arrow keys send; {why}"
+    why = Reason.UNKNOWN_REQUEST.text("try read, write, cas, delete, help or quit")
     raise LineError(why, Reason.UNKNOWN_REQUEST, is_end_unknown=_may_announce_content(words[-1]) is not None)
 
 

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from fileserver.cli.common import fail
-from fileserver.cli.fs_commands.errors import add_advice_on_locks, explained_errors
+from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import BadRequestError, Client, ClientError, DeniedError
+from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting, variable_for
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
@@ -35,7 +35,7 @@ from fileserver.local_cluster.registry import (
     unreadable_service,
 )
 from fileserver.model.access.users import OPERATOR, USER_BYTES_MAX
-from fileserver.model.errors import DENIED, Reason
+from fileserver.model.errors import DENIED
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
 from raftnode.network.tls.files import TlsFiles
@@ -244,10 +244,6 @@ class ClusterAccess:
                 if error.error == DENIED and is_anonymous and self._local_servers():
                     advice = f"on a server's machine, put --user {OPERATOR_NAME} before the command"
                     raise DeniedError(f"{error}; {advice}") from error
-                raise
-            except BadRequestError as error:
-                if error.reason is Reason.OVER_QUOTA_KEPT:
-                    add_advice_on_locks(error, client)
                 raise
             finally:
                 # A long command may have adopted a newer login, whose members can be more recent than the session's.

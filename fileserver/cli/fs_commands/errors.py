@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from fileserver import client as library
@@ -63,21 +63,6 @@ def how_to_reach(servers: Sequence[Address]) -> str:
         return "start the servers, check the network, or name other servers with --servers"
     login = ", log in to one with quintet-fs login" if {*servers} == {*USUAL_SERVERS} else ""
     return f"start a cluster with quintet-start-cluster{login}, or name other servers with --servers"
-
-
-def add_advice_on_locks(error: library.ClientError, client: library.Client) -> None:
-    """Extend the error about a full quota with the commands that the folder's protection allows."""
-    with suppress(library.ClientError):
-        advice = (
-            "`quintet-fs purge` removes them, and `quintet-fs keep` can shorten the rule. Either is permanent, so "
-            "first undo any mistakes; `keep --dry-run` counts what a shorter rule would remove"
-        )
-        if any(rule.locked or rule.object_lock for rule in client.rules(error.name)):
-            advice = (
-                "Versions here are protected. The operator's `quintet-fs keep --unlock` lifts all protection under a "
-                "prefix, so that versions past a rule's limit are removed for good"
-            )
-        error.args = (f"{error}. {advice}",)
 
 
 @contextmanager

@@ -158,10 +158,7 @@ class Servers:
             await connection.request(_sign_in(user, token), until - self._driver.now(), _SIGN_IN_SECONDS)
         except ProtocolError as error:
             raise NotAServerError(f"{connection.server} isn't the client port of a server: {error}") from error
-        except DeniedError as refusal:
-            from fileserver.client.guesses.invisible import blame_invisible  # noqa: PLC0415 - only errors need it
-
-            blame_invisible(refusal, "the user name or the token", f"{user}{token}")
+        except DeniedError:
             if isinstance(auth, RenewableAuth):
                 auth.note_sign_in(token, is_accepted=False)
             raise

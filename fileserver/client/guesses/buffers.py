@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import re
-from numbers import Number
 from typing import Any, Final
 
 # These match the formats of PEP 3118, with the additions of ctypes. "Zd" is a complex number, but "Z" is a pointer.
@@ -21,7 +20,7 @@ def bytes_in(content: Any) -> bytes:
     except (TypeError, ValueError):  # NumPy raises ValueError for an array of dates.
         if inspect.iscoroutine(content):
             content.close()  # Otherwise Python reports the same mistake again.
-        raise TypeError(problem + _advice(content)) from None
+        raise TypeError(problem) from None
     with view:
         layout = _FIELD_NAME.sub("", view.format)
         if _POINTER.search(layout):
@@ -30,15 +29,3 @@ def bytes_in(content: Any) -> bytes:
         if dimensions == 0 and not _RECORD_OR_BYTES.search(layout):
             raise TypeError(f"{problem}, which is a single value: pass str(value), or use struct.pack() for raw bytes")
         return view.tobytes()
-
-
-def _advice(content: object) -> str:
-    if inspect.isawaitable(content):
-        return ": await it first. The function of update() can't be async; use read() and cas() for that"
-    if isinstance(content, Number):
-        return ": pass str(value), or use increment() for a counter"
-    if isinstance(content, dict | list | tuple):
-        return ": serialize it, e.g. with json.dumps()"
-    if hasattr(content, "content"):
-        return ": pass its .content"
-    return ""

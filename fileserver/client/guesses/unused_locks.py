@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 _ADVICE: Final = "use it in a `with` statement, or in `async with` for an AsyncClient"
 _log: Final = logging.getLogger("fileserver.client")
@@ -21,11 +21,3 @@ class NeedsBlock:
         # A module-level lock that this run never needed is no mistake.
         if not self._was_used and not sys.is_finalizing():
             _log.warning("%s: %s", self._unused_warning, _ADVICE)
-
-    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
-
-        def __getattr__(self, name: str) -> object:
-            message = f"{type(self).__name__!r} object has no attribute {name!r}"
-            if name in ("acquire", "release", "run"):
-                message += f": {_ADVICE}"
-            raise AttributeError(message)

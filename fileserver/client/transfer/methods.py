@@ -58,11 +58,7 @@ class Job:
         """Upload a file or directory."""
         source = _local(local)
         target = None if path is None else _remote(path)
-        try:
-            sources = {source: os.path.realpath(source, strict=True)}
-        except FileNotFoundError as error:
-            error.strerror = f"{error.strerror} (put() uploads local files; write(name, content) stores a value)"
-            raise
+        sources = {source: os.path.realpath(source, strict=True)}
         async with Remote.connected(self._options.async_session(), writes=True) as client:
             (transfer,) = await transfers_to_put(client, sources, target, self, self._rules, are_several=False)
             self._paths_of = partial(transfer.whole_paths, is_put=True)

@@ -131,7 +131,6 @@ class SignatureV4:
                 return ChunkVerifier(key, time_and_scope, self._signature) if is_streamed else None
         raise _mismatch(
             [name for name in names if name not in headers],
-            _hint_for(request),
             AWSAccessKeyId=self.access_key,
             StringToSign=text,
             SignatureProvided=self._signature,
@@ -177,7 +176,7 @@ class SignatureV2:
                 "Presign the URL with the type that is sent, or with version 4. Otherwise check the secret key."
             )
             raise S3Error("SignatureDoesNotMatch", why, None, **fields)
-        raise _mismatch((), _hint_for(request), **fields)
+        raise _mismatch(**fields)
 
 
 @attrs.define(slots=True)
@@ -492,17 +491,10 @@ def _trimmed(value: str) -> str:
     return _SPACES.sub(" ", value).strip(" ") if " " in value or "\t" in value else value
 
 
-def _hint_for(request: Request) -> str:
-    """Name the usual mistakes with a presigned URL, such as opening one for an upload in a browser."""
-    if not _is_presigned(request.raw_query):
-        return ""
-    return f"Check that the URL was presigned for {request.method}, and that nothing was added to it. "
-
-
-def _mismatch(missing_headers: Sequence[str] = (), hint: str = "", /, **fields: str) -> S3Error:
+def _mismatch(missing_headers: Sequence[str] = (), /, **fields: str) -> S3Error:
     why = (
-        f"The signature is wrong. {hint}Check the secret key. "
-        "If that is right, a proxy may have changed the host or its port, the path, or a signed header."
+        "The signature is wrong. Check the secret key, and the method of a presigned URL. "
+        "If those are right, a proxy may have changed the host or its port, the path, or a signed header."
     )
     if missing_headers:
         why = (

@@ -131,14 +131,12 @@ def test_rm(fs, client, arguments, gone):
         ("mv '' n", "empty"),
         ("mv a/ ''", "empty"),
         ("mv a/x .", "no current folder"),
-        ("cp f ./y", "fs cp f y; to download, use "),
-        ("cp 'g h' ../y/", "fs get 'g h' ../y/"),
-        ("cp -r a /srv/a", "fs cp -r a srv/a;"),
-        ("cp f '~/y'", "fs cp f y;"),
-        ("mv f s3://b/", "fs mv f b/"),
-        ("mv f d/../y", "fs mv f y;"),
-        ("mv f d//y", "fs mv f d/y;"),
-        ("mv f d/.", "fs mv f d/;"),
+        ("mkdir ./n", "local path"),
+        ("cp -r a /srv/a", "local path"),
+        *(
+            (f"mv f {each}", "local path or a URL")
+            for each in ("./y", "../y/", "~/y", "s3://b/", "d/../y", "d//y", "d/.")
+        ),
         ("mv f f", "both the source and the target"),
         ("mv a/x a", "both the source and the target"),
         ("mv a a/b", "inside the source"),

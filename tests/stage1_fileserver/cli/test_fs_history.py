@@ -125,10 +125,6 @@ def test_a_version_without_the_file(fs: Run, command: str) -> None:
     other = int(write(fs, "other", ""))
     write(fs, "gone", "")
     fs("delete", "gone")
-    for version, why in {
-        other: f"version {other} is a change of other; for those of gone, see log --name gone",
-        other + 2: f"gone doesn't exist at version {other + 2}: it was deleted then",
-        other + 3: f"there is no version {other + 3} yet",
-    }.items():
+    for version in other, other + 2, other + 3:
         done = fs(command, "gone", "--version", str(version))
-        assert (done.returncode, one_line(done)) == (1, why)
+        assert (done.returncode, one_line(done).partition(":")[0]) == (1, f"gone has no version {version}")

@@ -74,9 +74,8 @@ def test_a_dry_run_says_that_it_would_lengthen_a_lock(fs, client):
 
 def test_every_refusal_names_the_way_out(fs, client):
     assert fs("keep", "shop/", "--days=30", "--lock").returncode == 0
-    client.users.set_quota("shop/", bytes_max=20)
     for line in (
-        *("purge shop/a", "purge -r shop", "purge shop/a --version=1", "write shop/b more"),
+        *("purge shop/a", "purge -r shop", "purge shop/a --version=1"),
         *("keep shop/ --off", "keep shop/ --days=29", "keep shop/ --versions=9", "keep shop/a* --leave-out"),
     ):
         done = fs(*line.split())
@@ -84,14 +83,6 @@ def test_every_refusal_names_the_way_out(fs, client):
         assert "--unlock" in one_line(done), line
     assert fs("keep").stdout == b"shop/ for 30 days, locked; holds 3 versions, 15 bytes\n"
     assert json.loads(fs("keep", "--json").stdout)["locked"] is True
-
-
-def test_a_quota_without_locks_doesnt_mention_them(fs, client):
-    client.keep("other/", days=1, lock=True)
-    client.users.set_quota("shop/", bytes_max=20)
-    refusal = one_line(fs("write", "shop/b", "more"))
-    assert "--unlock" not in refusal
-    assert "purge" in refusal
 
 
 def test_a_full_quota_advises_nothing_that_a_lock_forbids(fs, client):

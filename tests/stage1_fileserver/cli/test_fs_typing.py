@@ -218,7 +218,6 @@ def test_mkdir(fs, client):
         ("cp -r c/ a", "fs rm -r a/b/"),
         ("mv a/ c", "fs rm c/b"),
         ("mkdir n f/sub", "fs rm f"),
-        ("mkdir ./n", "fs mkdir n"),
     ],
 )
 def test_no_file_is_put_next_to_a_folder_of_its_name(fs, client, command, advice):
@@ -233,12 +232,6 @@ def test_a_file_and_a_folder_that_share_a_name_can_still_be_used(fs, client):
     client.write("d", "file")
     for command in "cp f d/", "cp f d", "mv f f/inside":
         assert lines(fs(*command.split())) == []
-
-
-@pytest.mark.usefixtures("client")
-def test_a_local_source_gets_a_hint(fs):
-    done = fs("cp", __file__, "d/")
-    assert (done.returncode, one_line(done).endswith("to upload the local one, use put")) == (1, True)
 
 
 @pytest.mark.parametrize(
@@ -290,12 +283,12 @@ def test_a_server_without_a_port_has_the_usual_one():
         AddressList().convert("8081", None, None)
 
 
-@pytest.mark.parametrize(("target", "meant"), [("host:/tmp/x", "tmp/x"), ("me@host:~/x", "x"), ("s3:b/k", "b/k")])
-def test_a_target_on_another_host_is_refused(fs, client, target, meant):
+@pytest.mark.parametrize("target", ["host:/tmp/x", "me@host:~/x", "s3:b/k"])
+def test_a_target_on_another_host_is_refused(fs, client, target):
     client.write("s3:other/k", "")
     before = client.list()
     done = fs("cp", "f", target)
-    assert (done.returncode, one_line(done).endswith(f"fs cp f {meant}")) == (2, True), done.stderr
+    assert (done.returncode, "local path or a URL" in one_line(done)) == (2, True), done.stderr
     assert client.list() == before
 
 
@@ -307,20 +300,10 @@ def test_other_colons_are_ordinary(fs, client):
 
 
 @pytest.mark.parametrize("command", ["write ./y", "append s3://y", "cas /y 0"])
-def test_only_people_are_warned_of_writing_to_a_local_looking_name(fs, client, messages, command):
+def test_a_local_looking_name_can_be_written(fs, client, command):
     name = command.split()[1]
     done = fs(*command.split(), "text")
     assert (done.returncode, int(done.stdout), done.stderr) == (0, client.stat(name).version, b"")
-    client.delete(name)
-    assert re.search(r"warning: .*did you mean y\?", messages(*command.split(), "text"))
-
-
-@pytest.mark.usefixtures("client")
-def test_only_people_are_warned_of_writing_a_file_next_to_a_folder(fs, messages):
-    assert "warning: d is both a file and a folder" in messages("write", "d", "text")
-    assert "warning: f is both a file and a folder" in messages("append", "f/x/y", "text")
-    assert "warning" not in messages("write", "a/x", "text")
-    assert fs("write", "a", "text").stderr == b""
 
 
 def test_revert_does_not_warn_of_a_file_that_had_no_attributes(client, messages):
@@ -335,13 +318,6 @@ def test_ls_takes_several_names(fs):
     assert (done.returncode, done.stderr) == (1, b"there is no such file or folder: none\n")
     assert done.stdout == b"f\n\nd/:\ny\n\na/e/:\n"
     assert [each["path"] for each in objects(fs("ls", "--json", "f", "d"))] == ["f", "d/y"]
-
-
-@pytest.mark.usefixtures("client")
-@pytest.mark.parametrize("command", ["ls /d", "du ./d"])
-def test_listing_a_local_looking_path_shows_the_right_command(fs, command):
-    done = fs(*command.split())
-    assert (done.returncode, one_line(done).endswith(f"fs {command[:2]} d")) == (1, True)
 
 
 def test_the_usual_flags_are_accepted(fs, client):

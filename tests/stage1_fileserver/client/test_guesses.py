@@ -1,4 +1,4 @@
-"""Habits from Redis, kazoo and pathlib raise or warn, and name the right call."""
+"""Habits from Redis, kazoo and pathlib raise or warn if they would lose data or do nothing."""
 
 import copy
 import ctypes
@@ -17,7 +17,6 @@ from fileserver.client import (
     Client,
     File,
     LockHeldError,
-    NoSuchFileError,
     NotAppliedError,
     VersionError,
 )
@@ -148,25 +147,10 @@ def test_get_without_a_target_replaces_no_local_file(client, tmp_path, monkeypat
     assert local.read_bytes() == client.read("in/a").content
 
 
-def test_doubtful_calls_warn_and_proceed(client):
-    with pytest.warns(UserWarning, match="pattern"):
-        assert client.list("in/*") == ()
-
-
 def test_a_warning_points_at_the_caller(servers):
-    with Client(servers) as client, pytest.warns(UserWarning, match="pattern") as caught:
-        client.list("*")
+    with Client(servers) as client, pytest.warns(UserWarning, match="never served") as caught:
+        client.write("a", "", attributes={"ContentType": "text/html"})
     assert caught[0].filename == __file__
-
-
-def test_errors_name_the_right_call(client):
-    async def function(content):
-        return content
-
-    with pytest.raises(TypeError, match="can't be async"):
-        client.update("a", function)
-    with pytest.raises(FileNotFoundError, match=r"write\(name, content\)"):
-        client.put("no-such-key", "value")
 
 
 def test_the_path_of_a_file_is_not_watched_as_a_folder(client):
@@ -176,10 +160,6 @@ def test_the_path_of_a_file_is_not_watched_as_a_folder(client):
 
 def test_a_lock_without_a_block_is_reported(servers, caplog):
     with Client(servers) as client:
-        lock = client.lock("a")
-        with pytest.raises(AttributeError, match="`with` statement"), lock:
-            lock.acquire()
-        caplog.clear()
         client.lock("a")
     assert "never acquired" in caplog.text
 
@@ -233,15 +213,6 @@ def test_a_header_that_would_not_be_served_warns(client, key):
 def test_a_timestamp_in_place_of_a_version_raises(client, bound):
     with pytest.raises(BadRequestError, match="Unix timestamp"):
         client.log(**{bound: int(time.time())})
-
-
-def test_errors_name_invisible_characters(client):
-    for encoding in "utf-8-sig", "utf-16":
-        client.write("count", "5".encode(encoding))
-        with pytest.raises(BadRequestError, match="byte order mark"):
-            client.increment("count")
-    with pytest.raises(NoSuchFileError, match="zero width space"):
-        client.read("in/a\u200b")
 
 
 def test_locking_data_with_an_expiry_warns(client, caplog):

@@ -214,17 +214,13 @@ RECOVERABLE = [
     (b"once " + b"n" * 65 + b" 1 write x 3\r\nabc\r\n", "longer"),
     (b"once \x7f 1 write x 3\r\nabc\r\n", "control"),
     (b"ls\r\n", "unknown command; try read, write, cas, delete, help or quit"),
-    (b"raed x\r\n", "unknown command; did you mean read?"),
-    (b"DELTE x\r\n", "did you mean delete?"),
-    (b"liste\r\n", "did you mean list?"),
-    (b"statu\r\n", "did you mean stat or status?"),
     (b"r" * 1000 + b"\r\n", "try read"),
     (b"exit\n", "quit"),
     (b"raed notes/1\r\n", "unknown"),
     (b"/help write 5 me\r\n", "unknown"),
     ("raed é5\r\n".encode(), "unknown"),
     (b"\x00\r\n", "unknown"),
-    (b"\x1b[Aread x\r\n", "arrow keys"),
+    (b"\x1b[Aread x\r\n", "unknown"),
 ]
 
 # Faults that end the conversation: what leads to them, and a word of the reason.

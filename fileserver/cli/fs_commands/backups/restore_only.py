@@ -16,7 +16,7 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.backups.reporting import path_in_backup, warn_of_unverified
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.files.targets import looks_misplaced, why_odd
+from fileserver.cli.fs_commands.files.targets import refuse_local_target
 from fileserver.cli.fs_commands.files.transfer_report import PrintedReport
 from fileserver.cli.terminal import one_line
 from fileserver.client import BadRequestError, Client, ClientError
@@ -75,10 +75,8 @@ def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: 
         raise click.UsageError(
             f"--into replaces all of {only}: use --into {meant}, or --only {folder} for the files of a folder"
         )
-    if into and into != only and looks_misplaced(cluster, into):
-        fail(
-            f"--into names a place in the cluster, but {into} {why_odd(into)}: restore into a folder, and then use get"
-        )
+    if into and into != only:
+        refuse_local_target(cluster, into)
     cluster.refuse_ambiguous(only, into or "")
     return Choice(prefix, target, is_exact)
 
@@ -187,8 +185,4 @@ def _why_nothing(choice: Choice, selection: ChosenFiles) -> str:
     what = f"the backup has no file {'named' if choice.is_exact else 'whose path begins with'} '{prefix}'"
     if selection.has_kept_versions:
         return f"{what}, only kept versions: use an earlier backup, or restore all of this one into a new cluster"
-    if prefix.startswith(("/", "./", "files/")):
-        return f"{what}: give the path as the cluster has it, without {prefix[: prefix.index('/') + 1]} in front"
-    if "*" in prefix or "?" in prefix:
-        return f"{what}: --only takes the beginning of a path, not a pattern"
     return f"{what}: --only '' --dry-run lists the files that the cluster lacks"

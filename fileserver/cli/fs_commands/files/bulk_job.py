@@ -5,7 +5,6 @@ Each first lists all that it will do, so that it can refuse an impossible reques
 
 from __future__ import annotations
 
-import os
 import shlex
 import sys
 from collections.abc import Sequence
@@ -15,7 +14,7 @@ from operator import attrgetter
 from typing import Final, Literal, TypeAlias
 
 from fileserver.cli.common import fail, warn
-from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.listing import print_line, report_missing
 from fileserver.cli.fs_commands.files.selection import Finder, SelectedFiles, name_in, plain_names
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import shown
@@ -29,7 +28,6 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
 from fileserver.model.errors import Reason
 from fileserver.model.locks.lock_marks import is_announcement
-from fileserver.model.names import path_of
 
 TRANSACTION_FILES: Final = 500
 """The files in one transaction."""
@@ -227,9 +225,7 @@ class BulkJob:
 
     def _report_missing(self, name: bytes) -> None:
         if not self._may_be_missing:
-            is_local = self._action != "delete" and os.path.lexists(path_of(name))
-            hint = "; to upload the local one, use put" if is_local else ""
-            warn(f"there is no such file or folder: {shown(name.decode(), sys.stderr)}{hint}")
+            report_missing(name)
             self._exit_status = Exit.NO_SUCH_FILE
 
 

@@ -37,7 +37,7 @@ def cp(
     The copies keep their attributes, never expire, and overwrite existing files. Use put and get for local files, and
     copy for another cluster.
     """
-    refuse_local_target(cluster, sources, target)
+    refuse_local_target(cluster, target)
     with cluster.connected() as client:
         job = BulkJob(client, "copy", dry_run, as_json)
         selections = with_targets(client, job.select(sources, *finders_for(recursive)), sources, target)

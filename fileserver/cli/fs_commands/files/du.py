@@ -109,7 +109,7 @@ def du(
             results = _current(client, names)
         for name, found in zip(names, results, strict=True):
             if found is None:
-                report_missing(name, *(["--versions"] if with_versions else []))
+                report_missing(name)
                 exit_status = Exit.NO_SUCH_FILE
             else:
                 for row in _add_up(*found, 0 if summarize else max_depth):

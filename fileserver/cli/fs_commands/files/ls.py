@@ -45,8 +45,6 @@ from fileserver.protocol.details import format_date
 
 _LINES_AT_ONCE: Final = 1000
 
-_WITHOUT_RULE: Final = "--deleted lists only what a retention rule has kept, but log also shows other recent deletions"
-
 
 class _Listing(NamedTuple):
     """What ``ls`` prints under one heading, as the server has sent it: converting to `FileInfo` would take as long."""
@@ -156,7 +154,7 @@ def _list_deleted(client: Client, arguments: Sequence[str], show: Callable[[_Lis
         name = find_past_name(client, argument) if argument else b""
         found = deleted_files(client.session, name)
         if found is None:
-            report_missing(name, "--deleted", advice=_WITHOUT_RULE)
+            report_missing(name)
             is_complete = False
             continue
         prefix = with_slash(name) if name and len(arguments) == 1 else b""

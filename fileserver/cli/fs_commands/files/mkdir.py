@@ -36,7 +36,7 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
     file is deleted.
     """
     for folder in folders:
-        refuse_local_target(cluster, (), folder)
+        refuse_local_target(cluster, folder)
     with cluster.connected() as client:
         prefixes = [with_slash(name_in(client, each)) for each in folders]
         selections = [SelectedFiles(each, [each], each) for each in prefixes]

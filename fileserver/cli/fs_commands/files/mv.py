@@ -32,7 +32,7 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, d
     that it leaves behind, and the public access and lifecycle rules that the target adds, and asks first. A script
     needs --yes only to take a folder out of its protection.
     """
-    refuse_local_target(cluster, sources, target)
+    refuse_local_target(cluster, target)
     with cluster.connected() as client:
         job = BulkJob(client, "move", dry_run, as_json)
         selections = with_targets(client, job.select(sources, select_file, select_folder), sources, target)

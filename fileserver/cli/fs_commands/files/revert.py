@@ -15,7 +15,6 @@ from fileserver.cli.common import PlainNumber, fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
@@ -125,9 +124,8 @@ def revert(
 
 
 def _revert_version(client: Client, name: bytes, version: int, options: _Options) -> None:
-    with explaining_absence(client, name, version):
-        _confirm_file(client, name, version, None, options)
-        _report_file(name, run(revert_version(client.session, name, version, allows_loss=True)))
+    _confirm_file(client, name, version, None, options)
+    _report_file(name, run(revert_version(client.session, name, version, allows_loss=True)))
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
         if is_terminal(sys.stderr) and not client.info(name).attributes:
             old = expect(Details, run(client.session.call(Info(name, version=version)))).file

@@ -9,19 +9,12 @@ import os
 import posixpath
 import re
 import shlex
-import sys
-from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final
 
 import click
 
-from fileserver.cli.common import fail, warn
+from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.spelling import folders_above, is_folder, shown
-from fileserver.cli.terminal import is_terminal
-from fileserver.client import Client, ClientError
-from fileserver.client.arguments import encode_name
 from fileserver.model.names import name_of
 
 _REMOTE: Final = r"[A-Za-z][A-Za-z0-9+.-]*://|[A-Za-z0-9_.@-]+:~?(?:/|$)|s3:"
@@ -33,28 +26,19 @@ _odd_folder: Final = re.compile(rf"{_ROOT}|(?:.*?/)??(?:\.\.?(?:/|$)|/)", re.DOT
 """Matches a target up to its first component that no directory can have, or that only a shell understands."""
 
 
-def refuse_local_target(cluster: ClusterAccess, sources: Sequence[str], target: str) -> None:
-    """End the program if the target of ``put``, ``cp``, ``mv`` or ``mkdir`` looks like a local path or a URL.
+def refuse_local_target(cluster: ClusterAccess, target: str) -> None:
+    """End the program if a target in the cluster looks like a local path or a URL.
 
     The target is accepted if the cluster already has the odd folder, since some programs begin all names with ``/``.
     """
-    if not looks_misplaced(cluster, target):
-        return
-    context = click.get_current_context()
-    is_upload = context.command.name == "put"
-    advice = []
-    plain = plain_path(target)
-    if plain or is_upload:
-        flags = ["-r"] if context.params.get("recursive") else []
-        advice.append(f"use {command_line(context.command.name or '', *flags, *sources, plain)}")
-    else:
-        advice.append("give the whole new path")
-    if sources and not is_upload and not re.match(_REMOTE, target):
-        advice.append(f"to download, use {command_line('get', *sources, target)}")
-    fail(f"the target {target} {why_odd(target)}: {'; '.join(advice)}")
+    if _looks_misplaced(cluster, target):
+        fail(
+            f"the target {target} looks like a local path or a URL, and the cluster has no current folder or root: "
+            "give a path such as photos/2026/"
+        )
 
 
-def looks_misplaced(cluster: ClusterAccess, target: str) -> bool:
+def _looks_misplaced(cluster: ClusterAccess, target: str) -> bool:
     """Return whether a target would make an odd folder that the cluster doesn't have."""
     if _has_local_separator(target):
         return not _has_prefix(cluster, target)
@@ -84,40 +68,6 @@ def refuse_remote_target(target: str) -> None:
             f"{top} looks like another host or a storage service, but the target has to be on this machine: name a "
             "local path and copy from there, or give the whole path if that name is meant"
         )
-
-
-def warn_of_odd_name(client: Client, argument: str) -> None:
-    """Warn a person if the file just written looks like a local path, or has made a file and a folder share a name.
-
-    ``write``, ``cas`` and ``append`` accept any name, since scripts depend on that, and cron would mail each warning.
-    """
-    if not is_terminal(sys.stderr):
-        return
-    if _odd_folder(argument) or _has_local_separator(argument):
-        plain = plain_path(argument)
-        advice = f"; did you mean {plain}?" if plain else ""
-        warn(f"warning: the name {argument} was stored as typed, but it {why_odd(argument)}{advice}")
-    elif clash := _clash(client, encode_name(os.fsencode(argument))):
-        warn(f"warning: {shown(clash.decode(), sys.stderr)} is both a file and a folder, so get can't download both")
-
-
-def _clash(client: Client, name: bytes) -> bytes | None:
-    """Return the name of this file, or of a folder above it, if both a file and a folder have that name."""
-    with suppress(ClientError):  # The write has succeeded, and the exit status must say so.
-        if not name.endswith(b"/") and is_folder(client, name):
-            return name
-        # Innermost first, because a user may lack the permission for outer ones.
-        return next((each[:-1] for each in reversed(folders_above(name)) if client.exists(each[:-1])), None)
-    return None
-
-
-def why_odd(target: str) -> str:
-    """Return what is wrong with a target in the cluster."""
-    if remote := re.match(_REMOTE, target):
-        return "is a URL" if remote[0].endswith("://") else "looks like a path on another host"
-    if _has_local_separator(target):
-        return "has a backslash, and the cluster separates folders with /"
-    return "looks like a local path, and the cluster has no current folder or root"
 
 
 def command_line(*words: str) -> str:

@@ -67,7 +67,7 @@ def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
                 f"the last argument is the target, but {target} is a local file: add a folder, as in "
                 f"{command_line('put', *sources, target, 'FOLDER/')}, or end the target with /"
             )
-        refuse_local_target(cluster, sources, target)
+        refuse_local_target(cluster, target)
     prepared: deque[Put] = deque()
 
     async def prepare(transfer: Transfer) -> None:

@@ -15,7 +15,6 @@ from fileserver.cli.fs_commands.completion import NAME_ARGUMENT
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.content import takes_content
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.spelling import exact_name, find_name
 from fileserver.cli.units import WholeDuration
 from fileserver.client import NoSuchFileError
@@ -57,7 +56,6 @@ def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires:
     """Write a file and print its version. Without CONTENT, read it from standard input."""
     with cluster.connected() as client:
         print(client.write(exact_name(client, name), content, expires_in_seconds=expires, keep_expiry=keep_expiry))
-        warn_of_odd_name(client, name)
 
 
 @click.command(cls=FileCommand)
@@ -78,7 +76,6 @@ def cas(
     with cluster.connected() as client:
         encoded = exact_name(client, name)
         print(client.cas(encoded, version, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
-        warn_of_odd_name(client, name)
 
 
 @click.command(cls=FileCommand)
@@ -93,7 +90,6 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
     """
     with cluster.connected() as client:
         print(client.increment(exact_name(client, name), by, expires_in_seconds=expires))
-        warn_of_odd_name(client, name)
 
 
 @click.command(cls=FileCommand)
@@ -118,7 +114,6 @@ def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires
                 print(client.stat(encoded).version)
             return
         print(client.append(encoded, content, expires_in_seconds=expires))
-        warn_of_odd_name(client, name)
 
 
 @click.command(cls=FileCommand)

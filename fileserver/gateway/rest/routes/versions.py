@@ -14,9 +14,9 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
+from fileserver.client.core.messages import describe_missing_version
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.file_revert import describe_files, revert_version
-from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.purging import purge_fully
 from fileserver.client.history.transactions import describe_rounding
@@ -114,7 +114,7 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
     except (NoSuchFileError, GoneError):
         if required is not None:
             await look(request, upstream, name)  # If the file has just been deleted, it is the condition that fails.
-        cause, _ = await explain_absence(upstream, name, version)
+        cause = describe_missing_version(text_of(name), version)
         why = f"{cause}; /versions/<path> lists the versions that can be read"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
     headers = {"ETag": f'"{reverted.version}"'}

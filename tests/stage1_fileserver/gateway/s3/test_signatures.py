@@ -345,13 +345,6 @@ def test_a_canonical_query_escapes_every_reserved_byte():
         assert canonical_query([(text, text)]) == f"{escaped}={escaped}"
 
 
-@EACH_SIGNER
-def test_opening_a_url_for_an_upload_names_the_method(signer):
-    request = signed(signer)
-    request.method = "GET"
-    assert ("presigned for GET" in refusal(request).message) == signer.endswith("url")
-
-
 def test_a_parameter_is_found_however_a_signer_spells_it():
     request = signed("v4", "/b/k?X-Amz-Security-Token=a%2Bb")
     assert parameter_in_query(request, "x-amz-security-token") == "a+b"
