@@ -17,14 +17,14 @@ from click.core import ParameterSource
 from fileserver import client as library
 from fileserver.cli import common
 from fileserver.cli.common import CONTEXT_SETTINGS, AddressList, PathOption, PlainNumber, ProgramGroup, fail, warn
-from fileserver.cli.fs_commands.completion import NAME_ARGUMENT, complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.content import NotText, TextOutput
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, file_at, skipped_if_unknown
 from fileserver.cli.fs_commands.lazy_commands import LazyCommands, short_help
 from fileserver.cli.fs_commands.overview import SECTIONS
-from fileserver.cli.fs_commands.spelling import find_name, shown
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration
 from fileserver.client.options import variable_for
@@ -196,14 +196,19 @@ FORCE = click.option("--force", is_flag=True, help="Print to a terminal even if 
 
 
 @main.command()
-@NAME_ARGUMENT
+@ExistingName(past=lambda options: options["version"] is not None or options["at"] is not None).argument("name")
 @click.option("--version", type=PlainNumber(), help="Print the file as it was at this version (see versions).")
 @AT
 @SKIP_UNKNOWN
 @FORCE
 @click.pass_obj
 def read(
-    cluster: ClusterAccess, name: str, version: int | None, at: int | datetime | None, skips_unknown: bool, force: bool
+    cluster: ClusterAccess,
+    name: bytes,
+    version: int | None,
+    at: int | datetime | None,
+    skips_unknown: bool,
+    force: bool,
 ) -> None:
     """Print a file's content unchanged.
 
@@ -212,22 +217,16 @@ def read(
     if version is not None and at is not None:
         raise click.UsageError("--version and --at can't be combined")
     with cluster.connected() as client, skipped_if_unknown(skips_unknown):
-        if version is None and at is None:
-            found = find_name(client, name)
-        else:
-            from fileserver.cli.fs_commands.past_names import find_past_name  # noqa: PLC0415 - it would slow down every start
-
-            found = find_past_name(client, name)
         if at is not None:
-            version = file_at(client, found, at).version
-        _print_file(client, found, version, force)
+            version = file_at(client, name, at).version
+        _print_file(client, name, version, force)
 
 
 @main.command()
-@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
+@ExistingName().argument("names", nargs=-1, required=True, metavar="NAME...")
 @FORCE
 @click.pass_obj
-def cat(cluster: ClusterAccess, names: tuple[str, ...], force: bool) -> None:
+def cat(cluster: ClusterAccess, names: tuple[bytes, ...], force: bool) -> None:
     """Print the content of files, one after the other.
 
     Each file is printed as with read. Missing files are reported, and the rest are still printed.
@@ -236,8 +235,7 @@ def cat(cluster: ClusterAccess, names: tuple[str, ...], force: bool) -> None:
 
     exit_status = Exit.OK
     with cluster.connected() as client:
-        found = [find_name(client, name) for name in names]
-        for name, content in zip(found, read_ahead(client.session, found), strict=True):
+        for name, content in zip(names, read_ahead(client.session, names), strict=True):
             try:
                 _print_file(client, name, None, force, content)
             except library.NoSuchFileError as error:

@@ -163,9 +163,6 @@ def complete_name(context: click.Context, _parameter: click.Parameter, incomplet
     return [name for name in names if visible(name) == name]
 
 
-NAME_ARGUMENT: Final = click.argument("name", shell_complete=complete_name)
-
-
 def complete_path(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the paths of the files and folders that begin with a word."""
     paths = (each.path for each in _entries(context, stem_of(name_of(os.fsencode(incomplete)))))

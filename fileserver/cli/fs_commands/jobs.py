@@ -18,6 +18,7 @@ from fileserver.cli.fs_commands.backups.target import target_access, warn_of_mis
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.job_access import JobAccess, Need
 from fileserver.cli.fs_commands.positions import announce_new, find_start, move_to, state_at
+from fileserver.cli.fs_commands.spelling import with_spaces
 from fileserver.cli.outcome import reporting
 from fileserver.cli.service_option import PATIENCE_SECONDS, explained, print_warnings
 from fileserver.client import ClientError, DeniedError
@@ -27,7 +28,6 @@ from fileserver.host.durable_file import write_durably
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
-from fileserver.model.names import name_of
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from fileserver.systemd import jobs, service
 from fileserver.systemd.notify import CAUGHT_UP, RETRYING
@@ -135,13 +135,14 @@ def _refuse_costly_retry(unit: str, directory: Path, keep: int, version: int) ->
 
 
 def install_mount(
-    cluster: ClusterAccess, folder: str, directory: Path, spool: Path | None, level: str, *, as_json: bool
+    cluster: ClusterAccess, folder: bytes, directory: Path, spool: Path | None, level: str, *, as_json: bool
 ) -> None:
     """Install the present command as a mount, and wait until it works. Otherwise end the program."""
     with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
-        job = jobs.plan_mount(directory, spool, [*_arguments(cluster), "--allow-other", "--", folder, str(directory)])
+        typed = with_spaces(folder.decode())
+        job = jobs.plan_mount(directory, spool, [*_arguments(cluster), "--allow-other", "--", typed, str(directory)])
         cluster.apply_login_before_sudo()
-        need = Need(cluster, level, name_of(os.fsencode(folder)))
+        need = Need(cluster, level, folder)
         access = JobAccess(need, job.logins[0], stack)
         jobs.prepare_for_mounts()
         job = access.watched(job)

@@ -17,8 +17,8 @@ import click
 
 from fileserver.cli.common import fail, handled_signals, interruptible
 from fileserver.cli.fs_commands import lock_guard as guard
+from fileserver.cli.fs_commands.arguments import AnyName
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.spelling import exact_name
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client import DeniedError, LockLostError
@@ -56,7 +56,7 @@ class _Wrapper(click.Command):
 
 
 @click.command(cls=_Wrapper)
-@click.argument("name")
+@AnyName().argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option(
     "--wait",
@@ -72,7 +72,7 @@ class _Wrapper(click.Command):
     help="The lock expires this long after its last renewal. Default: 10s.",
 )
 @click.pass_obj
-def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float | None, lease: int) -> None:
+def lock(cluster: ClusterAccess, name: bytes, command: Sequence[str], wait: float | None, lease: int) -> None:
     """Run a command on one machine at a time.
 
     COMMAND runs while this client holds the exclusive lock NAME. Options end at COMMAND, which gets all later words.
@@ -84,13 +84,13 @@ def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float 
     cluster.follow_rotations()
     with cluster.connected() as client, ExitStack() as stack:
         with interruptible():  # Otherwise the place in the queue would delay others until it expires.
-            held = stack.enter_context(client.lock(exact_name(client, name), lease_seconds=lease, wait_seconds=wait))
+            held = stack.enter_context(client.lock(name, lease_seconds=lease, wait_seconds=wait))
         outcome, number = _run(command, held, lease)
         if outcome == guard.LOST:
             held.check()
             with suppress(DeniedError):  # A revoked token can't release the lock either, which mustn't hide the loss.
                 stack.close()
-            raise LockLostError(f"the lock {name} was lost: it couldn't be renewed in time")
+            raise LockLostError(f"the lock {name.decode()} was lost: it couldn't be renewed in time")
         if outcome == guard.NOT_STARTED:
             status = Exit.COMMAND_NOT_FOUND if number == errno.ENOENT else Exit.NOT_EXECUTABLE
             fail(f"{command[0]}: {os.strerror(number)}", status)

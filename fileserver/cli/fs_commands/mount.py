@@ -12,11 +12,12 @@ import tempfile
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from fileserver.cli.common import PathOption, check_directory, discard_output, fail, hangup_needs_terminal, warn
+from fileserver.cli.fs_commands.arguments import Folder, Operands
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
@@ -25,7 +26,7 @@ from fileserver.cli.terminal import one_line
 from fileserver.client.options import ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.names import name_of
+from fileserver.model.names import name_of, path_of
 from fileserver.mount.fuse.mounting import (
     LostWritesError,
     MountBrokeError,
@@ -44,8 +45,14 @@ _DISK_TEMPORARY: Final = "/var/tmp"
 """Unlike /tmp, this is hardly ever in memory."""
 
 
+_FOLDER: Final = Folder(
+    changes=lambda options: not options["read_only"] and options["at"] is None,
+    past=lambda options: options["at"] is not None,
+)
+
+
 @click.command()
-@click.argument("paths", nargs=-1, metavar="[FOLDER] DIR")
+@Operands(_FOLDER, lambda count: slice(1 if count == 2 else 0)).argument("paths", nargs=-1, metavar="[FOLDER] DIR")
 @click.option("--read-only", is_flag=True, help="Refuse all changes.")
 @click.option("--allow-other", is_flag=True, help="Allow access by other local users, subject to file permissions.")
 @click.option("--cached", is_flag=True, help="Read faster, but see other machines' changes a few milliseconds later.")
@@ -64,7 +71,7 @@ _DISK_TEMPORARY: Final = "/var/tmp"
 @click.pass_obj
 def mount(
     cluster: ClusterAccess,
-    paths: tuple[str, ...],
+    paths: tuple[Any, ...],
     read_only: bool,
     allow_other: bool,
     cached: bool,
@@ -87,7 +94,7 @@ def mount(
         raise click.UsageError("--json needs --service")
     if len(paths) not in {1, 2} or not paths[-1]:
         raise click.UsageError("name a directory, or a folder and a directory, such as: shop/ /mnt/shop")
-    folder = f"{paths[0].strip('/')}/".lstrip("/") if paths[1:] else ""
+    folder: bytes = paths[0] if paths[1:] else b""
     read_only = read_only or at is not None
     given = click.get_current_context().find_root().params
     credential_files = [
@@ -105,7 +112,7 @@ def mount(
         directory = checked_directory(paths[-1], [str(spool), *credential_files])
         check_directory(spool, 0o700)
         options = MountOptions(
-            folder=os.fsencode(folder),
+            folder=path_of(folder),
             is_read_only=read_only,
             is_cached=cached,
             at=at,

@@ -17,6 +17,7 @@ import click
 
 from fileserver.cli.common import PathOption, PlainNumber, discard_output, ended_as_by_interrupt, explain, fail, warn
 from fileserver.cli.fs_commands import positions
+from fileserver.cli.fs_commands.arguments import JobPrefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -55,7 +56,7 @@ class _Position(click.ParamType[int | str]):
 
 
 @click.command()
-@click.argument("prefix")
+@JobPrefix().argument("prefix")
 @click.option("--to", "url", metavar="URL", help="The receiver of the events.")
 @click.option("--state", type=PathOption(path_type=Path), metavar="FILE", help="Also keep the position here.")
 @click.option(
@@ -111,7 +112,6 @@ def notify(
         raise click.UsageError("--suffix needs the end of a path, such as .jpg, without a wildcard")
     if any(",." in each for each in suffix):
         raise click.UsageError("--suffix takes no list: repeat it, as in --suffix .jpg --suffix .png")
-    cluster.refuse_ambiguous(prefix)
     wanted = Filter(tuple(map(os.fsencode, suffix)), only)
     path = Path(os.path.realpath(state)) if state else None
     if off:

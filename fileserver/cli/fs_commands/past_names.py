@@ -1,4 +1,4 @@
-"""Finds the file that an argument stands for, in commands that also reach deleted files."""
+"""Looks up names for the commands that also reach deleted files."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from fileserver.cli.fs_commands.spelling import exists_now, find_name, is_folder, with_slash
+from fileserver.cli.fs_commands.spelling import exists_now, is_folder, with_slash
 from fileserver.client import Client, DeniedError
 from fileserver.client.history.all_versions import first_deleted, has_earlier_versions, has_versions
 from fileserver.client.history.log import newest_events
@@ -18,15 +18,11 @@ _SEARCHED_NAMES_MAX: Final = 100
 """How many files of a deleted folder are looked up in the history, each with a request."""
 
 
-def find_past_name(client: Client, argument: str, *, changes: bool = False) -> bytes:
-    """Like `find_name`, but a deleted file or folder counts for as long as it has versions.
+def has_existed(client: Client, name: bytes) -> bool:
+    """Like `exists_now`, but a deleted file or folder counts for as long as it has versions.
 
     Otherwise deleting the file ``a%20b`` and then purging it would purge ``a b``.
     """
-    return find_name(client, argument, changes=changes, exists=_has_existed)
-
-
-def _has_existed(client: Client, name: bytes) -> bool:
     return exists_now(client, name) or has_earlier_versions(client.session, name) or was_folder(client, name)
 
 

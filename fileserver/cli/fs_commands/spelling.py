@@ -1,4 +1,7 @@
-"""How ``bin/fs`` shows the names of files to people, and finds the files that they type."""
+"""How ``bin/fs`` shows the names of files to people, and finds the files that they type.
+
+Commands don't look up their arguments here, but declare their kind; see `fileserver.cli.fs_commands.arguments`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from fileserver.client.arguments import encode_any_name, encode_name
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import is_too_long, name_of, path_of
 
-_Lookup: TypeAlias = Callable[[Client, bytes], bool]
+Lookup: TypeAlias = Callable[[Client, bytes], bool]
 
 _STAR: Final = b"*"
 _S3_SCHEME: Final = b"s3://"
@@ -42,6 +45,11 @@ def shown(names: str, stream: TextIO | None = None) -> str:
     return with_spaces(names) if "%" in names and is_terminal(stream or sys.stdout) else names
 
 
+def is_plain(argument: str) -> bool:
+    """Return whether an argument has only one reading, whichever files exist."""
+    return not any(each in argument for each in "%*\\") and not argument.startswith(_S3_SCHEME.decode())
+
+
 def exists_now(client: Client, name: bytes) -> bool:
     """Return whether the user can see a file or folder with this name."""
     with suppress(DeniedError):
@@ -49,7 +57,7 @@ def exists_now(client: Client, name: bytes) -> bool:
     return False
 
 
-def find_name(client: Client, argument: str, *, changes: bool = False, exists: _Lookup = exists_now) -> bytes:
+def find_name(client: Client, argument: str, *, changes: bool = False, exists: Lookup = exists_now) -> bytes:
     """Return the name of the file or folder that an argument stands for. Raises ClientError.
 
     An argument is a name, in which white space may be unescaped. If nothing has that name, it may be what a terminal
@@ -68,7 +76,7 @@ def find_name(client: Client, argument: str, *, changes: bool = False, exists: _
             meant = encode_any_name(unescaped)
             if exists(client, meant):
                 return meant
-    _refuse_other_spelling(client, name, exists)
+    refuse_other_spelling(client, name, exists)
     return name
 
 
@@ -77,11 +85,11 @@ def find_prefix(client: Client, argument: str) -> bytes:
     stem = argument.removesuffix("*")
     prefix = find_name(client, stem) if stem else b""
     if _STAR in prefix and not client.list(prefix, limit=1):
-        _refuse_other_spelling(client, prefix.partition(_STAR)[0] + _STAR, exists_now)
+        refuse_other_spelling(client, prefix.partition(_STAR)[0] + _STAR, exists_now)
     return prefix
 
 
-def _refuse_other_spelling(client: Client, name: bytes, exists: _Lookup) -> None:
+def refuse_other_spelling(client: Client, name: bytes, exists: Lookup) -> None:
     """End the program if a pattern or an S3 URL names no file, but was evidently meant to.
 
     Some commands would otherwise succeed without doing anything, such as ``rm -f`` and ``undo``.
@@ -99,12 +107,11 @@ def _refuse_other_spelling(client: Client, name: bytes, exists: _Lookup) -> None
         fail(shown(f"{name.decode()} names no existing file, and {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
 
 
-def exact_name(client: Client, argument: str) -> bytes:
-    """Return the name of a file to write, which needn't exist. If it is ambiguous, the program ends."""
+def refuse_ambiguous_name(client: Client, argument: str) -> None:
+    """End the program if the name of a file to write has an escape, and is the path of a file or folder."""
     typed = os.fsencode(argument)
     if _is_path_of_other_file(client, typed):
         _fail_as_ambiguous(client, typed)
-    return typed
 
 
 def refuse_ambiguous_prefixes(client: Client, *prefixes: str) -> None:
@@ -115,7 +122,7 @@ def refuse_ambiguous_prefixes(client: Client, *prefixes: str) -> None:
             _fail_as_ambiguous(client, typed, ending=prefix[len(typed) :])
 
 
-def _is_path_of_other_file(client: Client, typed: bytes, exists: _Lookup = exists_now) -> bool:
+def _is_path_of_other_file(client: Client, typed: bytes, exists: Lookup = exists_now) -> bool:
     """Return whether a name is also the path of another file or folder. Only names with an escape cost requests."""
     if path_of(typed) == typed:
         return False
@@ -124,7 +131,7 @@ def _is_path_of_other_file(client: Client, typed: bytes, exists: _Lookup = exist
 
 
 def _fail_as_ambiguous(
-    client: Client, typed: bytes, exists: _Lookup = exists_now, *, takes_backslashes: bool = False, ending: bytes = b""
+    client: Client, typed: bytes, exists: Lookup = exists_now, *, takes_backslashes: bool = False, ending: bytes = b""
 ) -> NoReturn:
     """End the program. This isn't a ClientError, in whose text a terminal would show the escapes as spaces."""
 

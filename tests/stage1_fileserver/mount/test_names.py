@@ -206,3 +206,14 @@ def test_impossible_names_are_refused(a, leaf, number):
     deep = a.joinpath(*["d" * 255] * 3)
     deep.mkdir(parents=True)
     assert error_of((deep / leaf).touch) == number
+
+
+@pytest.mark.full
+def test_a_space_and_its_escape_are_different_folders(a, client, folder, make_mount):
+    for path in "a b", "a%20b":
+        (a / path).mkdir()
+        (a / path / path).write_text(path)
+    assert sorted(os.listdir(a)) == ["a b", "a%20b"]
+    for typed, path in {"a b": "a b", "a%2520b": "a%20b"}.items():
+        assert client.read(f"{folder}{path}/{path}").text == path
+        assert os.listdir(make_mount(folder + typed).ready().path) == [path]

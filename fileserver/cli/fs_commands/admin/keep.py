@@ -22,12 +22,11 @@ from fileserver.cli.fs_commands.admin.rule_changes import (
     set_rule,
     warn_unless_members_restricted,
 )
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import SettingPrefix
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.units import Days
 from fileserver.client import Client, NoSuchFileError, Rule
 from fileserver.client.arguments import encode_prefix, keep_command
@@ -42,7 +41,7 @@ from fileserver.protocol.details import format_date
 
 
 @click.command()
-@click.argument("prefix", required=False, shell_complete=complete_name)
+@SettingPrefix().argument("prefix", ClusterAccess.act_as_admin, required=False)
 @click.option(
     "--days", type=Days(), metavar="N", help="Remove a version N days after it was replaced; 12h or 4w work too."
 )
@@ -117,7 +116,6 @@ def keep(
         if prefix is None:
             _list_rules(client, as_json)
             return
-        refuse_ambiguous_prefixes(client, prefix)
         typed = encode_prefix(os.fsencode(prefix))
         if unlocks:
             _unlock(client, typed, yes=yes, as_json=as_json)

@@ -10,11 +10,11 @@ import click
 
 from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.admin.rule_changes import counted
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import command_line
-from fileserver.cli.fs_commands.past_names import find_past_name, was_folder
+from fileserver.cli.fs_commands.past_names import was_folder
 from fileserver.cli.fs_commands.spelling import shown, with_slash
 from fileserver.client import BadRequestError, Client, NoSuchFileError
 from fileserver.client.history.all_versions import readable_versions
@@ -29,11 +29,11 @@ _PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove 
 
 
 @click.command(cls=FileCommand)
-@click.argument("name", shell_complete=complete_name)
+@ExistingName(changes=True, past=True).argument("name", ClusterAccess.act_as_admin)
 @click.option("-r", "-R", "--recursive", is_flag=True, help="NAME is a folder: include all files below it.")
 @click.option("--version", type=PlainNumber(), help="Remove only this version (see versions).")
 @click.pass_obj
-def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | None) -> None:
+def purge(cluster: ClusterAccess, name: bytes, recursive: bool, version: int | None) -> None:
     """Permanently delete the earlier versions of a file.
 
     This covers both kept versions and the history, but not the current version. purge -r test matches the folder test/,
@@ -45,15 +45,12 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     """
     if recursive and version is not None:
         raise click.UsageError("--version is for a single file, and can't be combined with -r")
-    if not name:
-        raise click.UsageError("NAME is empty, which would stand for all files: name a file or a folder")
     cluster.act_as_admin()
     with cluster.connected() as client:
-        encoded = find_past_name(client, name, changes=True)
-        others = OtherNames(client.session, encoded, recursive=recursive, version=version)
+        others = OtherNames(client.session, name, recursive=recursive, version=version)
         others.search()
-        count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
-    warn(f"versions and deletions purged from {shown(text_of(encoded), sys.stderr)}: {count}")
+        count = _purge(client, name, recursive) if version is None else _purge_version(client, name, version)
+    warn(f"versions and deletions purged from {shown(text_of(name), sys.stderr)}: {count}")
     for other in sorted(others.found):
         text = shown(text_of(other), sys.stderr)
         warn(f"a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command_line('purge', text)}")

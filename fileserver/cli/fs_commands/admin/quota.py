@@ -9,10 +9,9 @@ import attrs
 import click
 
 from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import SettingPrefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Count, Size
 from fileserver.client import BadRequestError, Client
@@ -25,7 +24,7 @@ from fileserver.model.queries import GetRights
 
 
 @click.command()
-@click.argument("prefix", required=False, shell_complete=complete_name)
+@SettingPrefix().argument("prefix", ClusterAccess.act_as_admin, required=False)
 @click.option("--bytes", "size", type=Size(), help="Maximum total size, such as 10GiB; 0 means unlimited.")
 @click.option("--files", type=Count(), metavar="N", help="Maximum number of files, such as 10k; 0 means unlimited.")
 @click.option("--none", "is_none", is_flag=True, help="Remove the quota.")
@@ -56,7 +55,6 @@ def quota(
                     continue
                 print(shown_prefix(each.prefix), _usage(each))
             return
-        refuse_ambiguous_prefixes(client, prefix)
         changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
     if as_json:
         print_json(changed=changed)

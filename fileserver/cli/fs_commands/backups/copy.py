@@ -16,6 +16,7 @@ from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.losses import Concern
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.cli.common import AddressList, PathOption, fail, warn
+from fileserver.cli.fs_commands.arguments import JobPrefix
 from fileserver.cli.fs_commands.backups import standby
 from fileserver.cli.fs_commands.backups.copy_questions import ask
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, fail_if_lost, path_in_backup, told_how_far
@@ -41,7 +42,7 @@ from raftnode.network.tls.files import TlsFiles
 
 
 @click.command()
-@click.argument("prefix", default="")
+@JobPrefix().argument("prefix", default="")
 @click.option(
     "--to",
     "targets",
@@ -109,7 +110,6 @@ def copy(
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
     tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
-    cluster.refuse_ambiguous(prefix)
     is_only_reading = check and not delete
     prefix = prefix.removesuffix("*") if is_only_reading else _copied_prefix(prefix, installs=service)
     if service:

@@ -19,6 +19,7 @@ from fileserver.backup.restoring import restore as load
 from fileserver.backup.sources import DamagedContent, opened, why_absent
 from fileserver.cli.common import PathOption, fail, interruptible, warn
 from fileserver.cli.fs_commands.admin.prefixes import shown_prefix
+from fileserver.cli.fs_commands.arguments import SettingPrefix
 from fileserver.cli.fs_commands.backups.latest import check_latest
 from fileserver.cli.fs_commands.backups.reporting import (
     Bar,
@@ -43,18 +44,26 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 
+def _sign_in(cluster: ClusterAccess) -> None:
+    if cluster.act_as_admin() is None:
+        cluster.apply_login_before_sudo()  # Only root can read the backups of the nightly job.
+
+
 @click.command()
 @click.argument("file", type=PathOption(allow_dash=True))
 @click.option("--check", is_flag=True, help="Only check that FILE is a complete and undamaged backup.")
 @click.option("--skip-damaged", is_flag=True, help="Report and skip the damaged parts of FILE, and exit with status 5.")
-@click.option(
+@SettingPrefix().option(
     "--only",
+    "only",
+    _sign_in,
     metavar="PREFIX",
-    multiple=True,
     help="Restore only the files with this prefix, such as shop/ or 'shop*', into a live cluster.",
 )
 @click.option("--exact", is_flag=True, help="With --only, treat PREFIX as the full path of one file.")
-@click.option("--into", metavar="PREFIX", help="With --only, restore under this prefix instead.")
+@SettingPrefix().option(
+    "--into", "into", _sign_in, metavar="PREFIX", help="With --only, restore under this prefix instead."
+)
 @click.option("--overwrite", is_flag=True, help="With --only, replace files that differ from the backup's.")
 @click.option("-n", "--dry-run", is_flag=True, help="With --only, list the changes without making them.")
 @YES
@@ -65,7 +74,7 @@ def restore(
     file: str,
     check: bool,
     skip_damaged: bool,
-    only: tuple[str, ...],
+    only: str | None,
     exact: bool,
     into: str | None,
     overwrite: bool,
@@ -98,25 +107,23 @@ def restore(
     is deleted. Unless you add --overwrite, existing files that differ from the backup are left unchanged, and the exit
     status is 3.
     """
-    if len(only) > 1:  # By default, click would silently take the last one.
-        raise click.UsageError("--only can't be repeated: run restore once for each prefix")
-    if not only and (exact or into is not None or overwrite or dry_run):
+    if only is None and (exact or into is not None or overwrite or dry_run):
         raise click.UsageError("--exact, --into, --overwrite and --dry-run need --only PREFIX; '' stands for all files")
-    if only and check:
+    if only is not None and check:
         raise click.UsageError("--check reads the whole backup: to check some files, use --only with --dry-run")
     name = "standard input" if file == "-" else file
     if file == "-" and (sys.stdin is None or is_terminal(sys.stdin)):
         fail("standard input has no backup: redirect it with < FILE, or from a pipe")
-    if not check and cluster.act_as_admin() is None:
-        cluster.apply_login_before_sudo()  # Only root can read the backups of the nightly job.
+    if not check:
+        _sign_in(cluster)
     bar = Bar("restoring")
     source = sys.stdin.buffer if file == "-" else Path(file)
     try:
-        check_latest(Path(file), is_check=check, is_full=not only, yes=yes, is_dry_run=dry_run)
-        if only:
+        check_latest(Path(file), is_check=check, is_full=only is None, yes=yes, is_dry_run=dry_run)
+        if only is not None:
             from fileserver.cli.fs_commands.backups import restore_only as partly  # noqa: PLC0415 - it takes time
 
-            choice = partly.choice_of(cluster, only[0], into, is_exact=exact)
+            choice = partly.choice_of(cluster, only, into, is_exact=exact)
             backup = opened(source, salvages=skip_damaged)
             with interruptible():
                 partly.restore_only(cluster, backup, choice, overwrites=overwrite, is_dry_run=dry_run, as_json=as_json)

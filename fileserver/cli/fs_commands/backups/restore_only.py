@@ -77,7 +77,6 @@ def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: 
         )
     if into and into != only:
         refuse_local_target(cluster, into)
-    cluster.refuse_ambiguous(only, into or "")
     return Choice(prefix, target, is_exact)
 
 

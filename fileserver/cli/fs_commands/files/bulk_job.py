@@ -15,7 +15,7 @@ from typing import Final, Literal, TypeAlias
 
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.files.listing import print_line, report_missing
-from fileserver.cli.fs_commands.files.selection import Finder, SelectedFiles, name_in, plain_names
+from fileserver.cli.fs_commands.files.selection import Finder, SelectedFiles, plain_names
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
@@ -52,10 +52,9 @@ class BulkJob:
         self._done: Final[list[tuple[bytes, bytes]]] = []
         self._exit_status = Exit.OK
 
-    def select(self, arguments: Sequence[str], *finders: Finder, may_be_missing: bool = False) -> list[SelectedFiles]:
-        """Return what the first successful finder finds for each argument. Report missing ones, and go on."""
+    def select(self, names: Sequence[bytes], *finders: Finder, may_be_missing: bool = False) -> list[SelectedFiles]:
+        """Return what the first successful finder finds for each name. Report missing ones, and go on."""
         self._may_be_missing = may_be_missing
-        names = [name_in(self._client, each) for each in arguments]
         self.near_sources = run(list_nearby(self._client.session, names))
         exists = plain_names(self._client, names, self.near_sources) if len(names) > 1 else {}
         selections = []

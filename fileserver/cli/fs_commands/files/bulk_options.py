@@ -6,10 +6,10 @@ from typing import Final
 
 import click
 
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName, Target
 
-SOURCES: Final = click.argument("sources", nargs=-1, required=True, metavar="SOURCE...", shell_complete=complete_name)
-TARGET: Final = click.argument("target", shell_complete=complete_name)
+SOURCES: Final = ExistingName(changes=True).argument("sources", nargs=-1, required=True, metavar="SOURCE...")
+TARGET: Final = Target().argument("target")
 RECURSIVE_HELP: Final = "Include folders and their contents."
 REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)
 """Accepted for those who type it. Targets are always replaced."""

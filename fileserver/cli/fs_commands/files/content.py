@@ -22,6 +22,7 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client.streaming.local_file import COLLECTED_BYTES_MAX, ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 from fileserver.host.process.exit_status import Exit
+from fileserver.model.names import path_of
 from fileserver.platforms.console import END_OF_INPUT
 
 _READ_BYTES: Final = 1024 * 1024
@@ -56,11 +57,11 @@ def takes_content(command: Callable[..., None], *, replaces: bool = True) -> Cal
     return with_content
 
 
-def _encode(content: str, name: str, *, replaces: bool) -> bytes:
+def _encode(content: str, name: bytes, *, replaces: bool) -> bytes:
     if os.path.isfile(content):
         quoted = shlex.quote(content)
         local = PurePath(content)
-        remote = PurePosixPath(name)
+        remote = PurePosixPath(os.fsdecode(path_of(name)))
         if local.name == remote.name or (replaces and local.suffix and local.suffix == remote.suffix):
             fail(f"{quoted} is a local file: store it with --file {quoted}, or pass the text on standard input")
         warn(f'storing the text "{content}"; to store the file of that name, use --file {quoted}')

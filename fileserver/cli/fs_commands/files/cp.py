@@ -18,7 +18,6 @@ from fileserver.cli.fs_commands.files.bulk_options import (
     TARGETS_HELP,
 )
 from fileserver.cli.fs_commands.files.selection import check_targets, finders_for, with_targets
-from fileserver.cli.fs_commands.files.targets import refuse_local_target
 
 
 @click.command(epilog=TARGETS_HELP)
@@ -30,14 +29,13 @@ from fileserver.cli.fs_commands.files.targets import refuse_local_target
 @JSON_LINES
 @click.pass_obj
 def cp(
-    cluster: ClusterAccess, sources: Sequence[str], target: str, recursive: bool, dry_run: bool, as_json: bool
+    cluster: ClusterAccess, sources: Sequence[bytes], target: bytes, recursive: bool, dry_run: bool, as_json: bool
 ) -> None:
     """Copy files and folders within the cluster.
 
     The copies keep their attributes, never expire, and overwrite existing files. Use put and get for local files, and
     copy for another cluster.
     """
-    refuse_local_target(cluster, target)
     with cluster.connected() as client:
         job = BulkJob(client, "copy", dry_run, as_json)
         selections = with_targets(client, job.select(sources, *finders_for(recursive)), sources, target)

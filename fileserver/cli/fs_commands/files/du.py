@@ -6,18 +6,19 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 import attrs
 import click
 
 from fileserver.cli.common import PlainNumber
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, pages_of, print_line, report_missing
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
+from fileserver.cli.fs_commands.spelling import folders_above, shown, with_slash
 from fileserver.cli.units import short_size
 from fileserver.client import Client, ClientError, NoSuchFileError
 from fileserver.client.history.all_versions import file_versions, folder_versions
@@ -58,7 +59,7 @@ class _Usage:
 
 
 @click.command(cls=FileCommand)
-@click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
+@ExistingName(past=itemgetter("with_versions"), may_be_top=True).argument("folders", nargs=-1, metavar="[FOLDER]...")
 @click.option("-s", "--summarize", is_flag=True, help="Show only the total of each FOLDER.")
 @click.option("-d", "--max-depth", type=PlainNumber(), metavar="N", help="Show only N levels of folders below FOLDER.")
 @click.option("--versions", "with_versions", is_flag=True, help="Include earlier versions and deleted files.")
@@ -67,7 +68,7 @@ class _Usage:
 @click.pass_obj
 def du(
     cluster: ClusterAccess,
-    folders: Sequence[str],
+    folders: Sequence[bytes],
     summarize: bool,
     max_depth: int | None,
     with_versions: bool,
@@ -96,16 +97,13 @@ def du(
 
     exit_status = Exit.OK
     with cluster.connected() as client:
-        arguments = folders or [""]
+        names = [*folders] or [b""]
         if with_versions:
-            from fileserver.cli.fs_commands.past_names import find_past_name  # noqa: PLC0415 - it takes time
-            from fileserver.client.history.losses import active_net  # noqa: PLC0415
+            from fileserver.client.history.losses import active_net  # noqa: PLC0415 - it takes time
 
-            names = [find_past_name(client, each) if each else b"" for each in arguments]
             has_net = run(active_net(client.session)) is not None
             results: Iterable[_Found] = (_with_versions(client, name, has_net=has_net) for name in names)
         else:
-            names = [find_name(client, each) if each else b"" for each in arguments]
             results = _current(client, names)
         for name, found in zip(names, results, strict=True):
             if found is None:

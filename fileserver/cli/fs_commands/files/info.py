@@ -7,24 +7,23 @@ from datetime import datetime
 
 import click
 
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import look_up, print_line
 from fileserver.cli.fs_commands.json_output import JSON, print_file_json
-from fileserver.cli.fs_commands.spelling import find_name
 from fileserver.client.results import described
 from fileserver.model.keeping.kept import FATE_FIELDS, Fate
 
 
 @click.command(cls=FileCommand)
-@click.argument("name", shell_complete=complete_name)
+@ExistingName().argument("name")
 @JSON
 @click.pass_obj
-def info(cluster: ClusterAccess, name: str, as_json: bool) -> None:
+def info(cluster: ClusterAccess, name: bytes, as_json: bool) -> None:
     """Describe a file, with its date, protection and attributes."""
     with cluster.connected() as client:
-        details = look_up(client, find_name(client, name))
+        details = look_up(client, name)
     if as_json:
         print_file_json(details.name, details.file, details.fate)
         return
@@ -57,18 +56,18 @@ def _local_time(date: datetime) -> str:
 
 
 @click.command(cls=FileCommand)
-@click.argument("name", shell_complete=complete_name)
+@ExistingName().argument("name")
 @JSON
 @click.pass_obj
-def stat(cluster: ClusterAccess, name: str, as_json: bool) -> None:
+def stat(cluster: ClusterAccess, name: bytes, as_json: bool) -> None:
     """Print a file's version, size and expiry.
 
     The size is in bytes, and the expiry is in seconds from now (0: the file never expires).
     """
     with cluster.connected() as client:
         if as_json:
-            details = look_up(client, find_name(client, name))
+            details = look_up(client, name)
             print_file_json(details.name, details.file, details.fate)
         else:
-            file = client.stat(find_name(client, name))
+            file = client.stat(name)
             print(file.version, file.size_bytes, file.expires_in_seconds)

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 import click
 
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import Prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import pages_of, print_as_json
 from fileserver.cli.fs_commands.json_output import JSON
-from fileserver.cli.fs_commands.spelling import find_prefix, shown
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client.session import run
 from fileserver.model.answers import FilePage
@@ -22,17 +22,17 @@ from fileserver.protocol.replies import encode_listed_files
 
 
 @click.command(cls=FileCommand, name="list")
-@click.argument("prefix", default="", shell_complete=complete_name)
+@Prefix().argument("prefix", default="")
 @JSON
 @click.pass_obj
-def list_files(cluster: ClusterAccess, prefix: str, as_json: bool) -> None:
+def list_files(cluster: ClusterAccess, prefix: bytes, as_json: bool) -> None:
     """List the files whose names begin with PREFIX.
 
     Each line shows a file's name, version, size in bytes, and seconds until expiry (0: never). On a terminal, the
     columns have headings and the name comes last.
     """
     with cluster.connected() as client:
-        query = ListFiles(find_prefix(client, prefix), with_details=as_json, with_fates=as_json)
+        query = ListFiles(prefix, with_details=as_json, with_fates=as_json)
         with run(client.session.download(query)) as download:
             _print_pages(pages_of(download), as_json)
 

@@ -13,13 +13,12 @@ import attrs
 import click
 
 from fileserver.cli.common import fail, warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName, Prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.targets import plain_path
 from fileserver.cli.fs_commands.instants import WHEN
 from fileserver.cli.fs_commands.json_output import JSON, print_object
-from fileserver.cli.fs_commands.past_names import find_past_name
-from fileserver.cli.fs_commands.spelling import find_prefix, shown
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Change, Client, ClientError, Watch
 from fileserver.client.arguments import encode_prefix
@@ -51,7 +50,7 @@ _GAP: Final = (
 
 
 @click.command()
-@click.argument("path", required=False, shell_complete=complete_name)
+@ExistingName(past=True, may_be_top=True).argument("path", required=False)
 @click.option(
     "--since",
     type=WHEN,
@@ -61,23 +60,17 @@ _GAP: Final = (
 @click.option(
     "--by", "--client", "by", metavar="USER", help="Only this user's changes; without users, those of this client name."
 )
-@click.option(
-    "--name",
-    "prefix",
-    metavar="PREFIX",
-    shell_complete=complete_name,
-    help="Instead of PATH: all files whose names begin with PREFIX.",
-)
+@Prefix().option("--name", "prefix", metavar="PREFIX", help="Instead of PATH: all files whose names begin with PREFIX.")
 @click.option("--follow", is_flag=True, help="Keep printing new changes as they happen.")
 @JSON
 @click.pass_obj
 def log(
     cluster: ClusterAccess,
-    path: str | None,
+    path: bytes | None,
     since: int | datetime | None,
     until: int | datetime | None,
     by: str | None,
-    prefix: str | None,
+    prefix: bytes | None,
     follow: bool,
     as_json: bool,
 ) -> None:
@@ -107,7 +100,7 @@ def log(
         news = client.watch(query.name, with_content=False) if follow else None
         known_since = printer.show_all(client, query)
         if path and not printer.last_version and not follow:
-            _refuse_mistyped(client, path, query)
+            _refuse_mistyped(client, path.decode(), query)
         if known_since != BEGINNING:
             if query.first:  # A script that continues from a version must not miss changes silently.
                 fail(describe_beginning(known_since), Exit.NO_SUCH_FILE)
@@ -116,15 +109,15 @@ def log(
             _follow(client, query, news, printer)
 
 
-def _query_for(client: Client, path: str | None, prefix: str | None, period: Mistake) -> ListChanges:
+def _query_for(client: Client, path: bytes | None, prefix: bytes | None, period: Mistake) -> ListChanges:
     for bound in period.since, period.until:
         if isinstance(bound, int) and (mistake := run(describe_timestamp(client.session, bound, "a date or an age"))):
             fail(mistake)
     query = run(listing_for(client.session, period))
     if path is not None:
-        return replace(query, name=find_past_name(client, path) if path else b"")
+        return replace(query, name=path)
     first = period.since if isinstance(period.since, int) else 0
-    return replace(query, name=find_prefix(client, prefix or ""), first=first, is_unfiltered=True)
+    return replace(query, name=prefix or b"", first=first, is_unfiltered=True)
 
 
 def _refuse_mistyped(client: Client, path: str, query: ListChanges) -> None:

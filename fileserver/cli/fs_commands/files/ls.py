@@ -9,12 +9,13 @@ from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
 from itertools import islice
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 import click
 
 from fileserver.cli.common import warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import (
@@ -28,7 +29,7 @@ from fileserver.cli.fs_commands.files.listing import (
 )
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
 from fileserver.cli.fs_commands.json_output import JSON, print_file_json
-from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
+from fileserver.cli.fs_commands.spelling import folders_above, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import short_size
 from fileserver.client import Client, DeniedError, GoneError, NoSuchFileError
@@ -56,7 +57,7 @@ class _Listing(NamedTuple):
 
 
 @click.command(cls=FileCommand)
-@click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
+@ExistingName(past=itemgetter("deleted"), may_be_top=True).argument("folders", nargs=-1, metavar="[FOLDER]...")
 @click.option("-l", "is_long", is_flag=True, help="Also show the size and the local time, and on a terminal the mode.")
 @click.option("-R", "--recursive", is_flag=True, help="Also list everything below the folders.")
 @click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Accepted for compatibility with ls.
@@ -72,7 +73,7 @@ class _Listing(NamedTuple):
 @click.pass_obj
 def ls(
     cluster: ClusterAccess,
-    folders: Sequence[str],
+    folders: Sequence[bytes],
     is_long: bool,
     recursive: bool,
     deleted: bool,
@@ -98,8 +99,7 @@ def ls(
     listings: list[_Listing] = []
     exit_status = Exit.OK
     with cluster.connected() as client:
-        for folder in folders or [""]:
-            name = find_name(client, folder) if folder else b""
+        for name in folders or [b""]:
             version = None
             found = None
             if at is None:
@@ -141,23 +141,21 @@ def _print_folders(
         show(listing)
 
 
-def _list_deleted(client: Client, arguments: Sequence[str], show: Callable[[_Listing], None], *, as_json: bool) -> bool:
+def _list_deleted(client: Client, names: Sequence[bytes], show: Callable[[_Listing], None], *, as_json: bool) -> bool:
     """Print deleted files while they arrive. Return whether each argument is, or was, a file or a folder.
 
     With several arguments, the lines have whole names instead of headings.
     """
-    from fileserver.cli.fs_commands.past_names import find_past_name  # noqa: PLC0415 - it takes time, and few need it
-    from fileserver.client.history.all_versions import PAGE_VERSIONS, deleted_files  # noqa: PLC0415
+    from fileserver.client.history.all_versions import PAGE_VERSIONS, deleted_files  # noqa: PLC0415 - it takes time
 
     is_complete = True
-    for argument in arguments or [""]:
-        name = find_past_name(client, argument) if argument else b""
+    for name in names or [b""]:
         found = deleted_files(client.session, name)
         if found is None:
             report_missing(name)
             is_complete = False
             continue
-        prefix = with_slash(name) if name and len(arguments) == 1 else b""
+        prefix = with_slash(name) if name and len(names) == 1 else b""
         while page := [*islice(found, PAGE_VERSIONS)]:
             if as_json:
                 for each in page:

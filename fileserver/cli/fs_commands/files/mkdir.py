@@ -8,11 +8,10 @@ from collections.abc import Sequence
 import click
 
 from fileserver.cli.common import warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import Target
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.bulk_job import TRANSACTION_FILES
-from fileserver.cli.fs_commands.files.selection import SelectedFiles, check_clashes, name_in, names_near_targets
-from fileserver.cli.fs_commands.files.targets import refuse_local_target
+from fileserver.cli.fs_commands.files.selection import SelectedFiles, check_clashes, names_near_targets
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import folders_above, shown, with_slash
 from fileserver.cli.outcome import CHANGED_JSON
@@ -25,20 +24,18 @@ from fileserver.model.commands import Cas
 
 
 @click.command()
-@click.argument("folders", nargs=-1, required=True, metavar="FOLDER...", shell_complete=complete_name)
+@Target().argument("folders", nargs=-1, required=True, metavar="FOLDER...")
 @click.option("-p", "--parents", "may_exist", is_flag=True, help="Don't fail if the folder already exists.")
 @CHANGED_JSON
 @click.pass_obj
-def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_json: bool) -> None:
+def mkdir(cluster: ClusterAccess, folders: Sequence[bytes], may_exist: bool, as_json: bool) -> None:
     """Create empty folders.
 
     You don't need to create a folder before writing files to it. A folder created with mkdir remains after its last
     file is deleted.
     """
-    for folder in folders:
-        refuse_local_target(cluster, folder)
     with cluster.connected() as client:
-        prefixes = [with_slash(name_in(client, each)) for each in folders]
+        prefixes = [with_slash(each) for each in folders]
         selections = [SelectedFiles(each, [each], each) for each in prefixes]
         check_clashes(selections, names_near_targets(client, selections, run(list_nearby(client.session, prefixes))))
         present = {*run(existing(client.session, {*prefixes}))}

@@ -11,7 +11,6 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.bulk_job import BulkJob
 from fileserver.cli.fs_commands.files.bulk_options import DRY_RUN, JSON_LINES, REPLACE, SOURCES, TARGET, TARGETS_HELP
 from fileserver.cli.fs_commands.files.selection import check_targets, select_file, select_folder, with_targets
-from fileserver.cli.fs_commands.files.targets import refuse_local_target
 
 
 @click.command(epilog=TARGETS_HELP)
@@ -22,7 +21,9 @@ from fileserver.cli.fs_commands.files.targets import refuse_local_target
 @YES
 @JSON_LINES
 @click.pass_obj
-def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, dry_run: bool, as_json: bool) -> None:
+def mv(
+    cluster: ClusterAccess, sources: Sequence[bytes], target: bytes, yes: bool, dry_run: bool, as_json: bool
+) -> None:
     """Move or rename files and folders.
 
     Files keep their dates, attributes and expiry, and overwrite existing files. A folder of up to 5,000 files moves
@@ -32,7 +33,6 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, yes: bool, d
     that it leaves behind, and the public access and lifecycle rules that the target adds, and asks first. A script
     needs --yes only to take a folder out of its protection.
     """
-    refuse_local_target(cluster, target)
     with cluster.connected() as client:
         job = BulkJob(client, "move", dry_run, as_json)
         selections = with_targets(client, job.select(sources, select_file, select_folder), sources, target)

@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 from click.shell_completion import CompletionItem
 
+from fileserver.cli.fs_commands.arguments import Operands, SourcePath, TargetPath
 from fileserver.cli.fs_commands.completion import complete_path
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -15,6 +16,8 @@ from fileserver.cli.fs_commands.files import transfer_runs
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
 
+_PUT_OPERANDS: Final = Operands(TargetPath(), lambda count: slice(max(count - 1, 1), count))
+_GET_OPERANDS: Final = Operands(SourcePath(), lambda count: slice(max(count - 1, 1)))
 _OPTIONS: Final = (
     with_patterns,
     click.option("--force", "is_forced", is_flag=True, help="Transfer unchanged files too."),
@@ -40,7 +43,7 @@ def _complete(context: click.Context, parameter: click.Parameter, incomplete: st
 
 
 @click.command()
-@click.argument("arguments", nargs=-1, required=True, metavar="LOCAL... [PATH]", shell_complete=_complete)
+@_PUT_OPERANDS.argument("arguments", nargs=-1, required=True, metavar="LOCAL... [PATH]", shell_complete=_complete)
 @_with_options
 @click.pass_obj
 def put(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> None:
@@ -60,7 +63,7 @@ def put(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
 
 
 @click.command()
-@click.argument("arguments", nargs=-1, required=True, metavar="PATH... [LOCAL]", shell_complete=_complete)
+@_GET_OPERANDS.argument("arguments", nargs=-1, required=True, metavar="PATH... [LOCAL]", shell_complete=_complete)
 @_with_options
 @click.option("--all-links", "allows_all_links", is_flag=True, help="Also create links that point outside LOCAL.")
 @AT

@@ -6,13 +6,14 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 import attrs
 import click
 
 from fileserver.cli.common import PlainNumber, fail, interruptible, warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
@@ -30,7 +31,6 @@ from fileserver.cli.fs_commands.files.revert_notes import (
 )
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
-from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, GoneError
@@ -69,7 +69,7 @@ class _Options(NamedTuple):
 
 
 @click.command()
-@click.argument("name", shell_complete=complete_name)
+@ExistingName(changes=True, past=True, may_be_top=itemgetter("recursive")).argument("name")
 @click.option("--version", type=PlainNumber(), help="The version of the file to return to (see versions).")
 @AT
 @SKIP_UNKNOWN
@@ -80,7 +80,7 @@ class _Options(NamedTuple):
 @click.pass_obj
 def revert(
     cluster: ClusterAccess,
-    name: str,
+    name: bytes,
     version: int | None,
     at: int | datetime | None,
     skips_unknown: bool,
@@ -116,11 +116,10 @@ def revert(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client, skipped_if_unknown(skips_unknown):
-        encoded = b"" if recursive and not name else find_past_name(client, name, changes=True)
         if version is not None:
-            _revert_version(client, encoded, version, options)
+            _revert_version(client, name, version, options)
         elif at is not None:
-            _revert_to_instant(client, encoded, at, options)
+            _revert_to_instant(client, name, at, options)
 
 
 def _revert_version(client: Client, name: bytes, version: int, options: _Options) -> None:

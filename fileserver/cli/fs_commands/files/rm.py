@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.bulk_job import BulkJob
 from fileserver.cli.fs_commands.files.bulk_options import DRY_RUN_HELP, JSON_LINES, RECURSIVE_HELP
@@ -15,14 +15,14 @@ from fileserver.model.s3.buckets import is_bucket
 
 
 @click.command()
-@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
+@ExistingName(changes=True).argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option("-r", "-R", "--recursive", is_flag=True, help=RECURSIVE_HELP)
 @click.option("-f", "--force", is_flag=True, help="Ignore names that don't exist.")
 @click.option("-n", "--dry-run", is_flag=True, help=DRY_RUN_HELP)
 @JSON_LINES
 @click.pass_obj
 def rm(
-    cluster: ClusterAccess, names: Sequence[str], recursive: bool, force: bool, dry_run: bool, as_json: bool
+    cluster: ClusterAccess, names: Sequence[bytes], recursive: bool, force: bool, dry_run: bool, as_json: bool
 ) -> None:
     """Delete files and folders.
 

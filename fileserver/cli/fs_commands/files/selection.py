@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import suppress
@@ -12,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.files.listing import whole_listing
 from fileserver.cli.fs_commands.files.targets import command_line
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.spelling import is_folder, shown, with_slash
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.selection.journals import check_within_cluster, journals_among, journals_around
@@ -91,28 +90,16 @@ def _refuse_folder(client: Client, name: bytes) -> None:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
 
 
-def name_in(client: Client, argument: str) -> bytes:
-    """Return the name that an argument stands for. Raises BadRequestError."""
-    if not argument:
-        raise BadRequestError("a name is empty, which would stand for all files: name a file or a folder")
-    try:
-        os.fsencode(argument).decode()
-    except UnicodeDecodeError:
-        raise BadRequestError("a name is not valid UTF-8") from None
-    return find_name(client, argument, changes=True)
-
-
 def with_targets(
-    client: Client, selections: Sequence[SelectedFiles], sources: Sequence[str], target: str
+    client: Client, selections: Sequence[SelectedFiles], sources: Sequence[bytes], name: bytes
 ) -> list[SelectedFiles]:
-    """Give each selection its target. Raises BadRequestError if a file would be lost."""
-    name = name_in(client, target)
+    """Give each selection its target, in or at ``name``. Raises BadRequestError if a file would be lost."""
     aimed = []
     for each in selections:
         if len(sources) > 1:
             goes_inside = True
         elif each.is_folder:  # As in rsync, a slash means the contents. So an interrupted command can be repeated.
-            goes_inside = not sources[0].endswith("/") and is_folder(client, name)
+            goes_inside = not sources[0].endswith(b"/") and is_folder(client, name)
         else:
             goes_inside = name.endswith(b"/") or (not select_file(client, name) and is_folder(client, name))
         new = with_slash(name) + each.prefix.removesuffix(b"/").rpartition(b"/")[2] if goes_inside else name

@@ -8,12 +8,12 @@ import sys
 import click
 
 from fileserver.cli.common import fail, warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.first_run import accepts
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown
+from fileserver.cli.fs_commands.spelling import is_folder, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
 from fileserver.client import Client
@@ -28,7 +28,7 @@ from fileserver.model.s3.links import Endpoint
 
 
 @click.command(cls=FileCommand)
-@click.argument("name", shell_complete=complete_name)
+@ExistingName().argument("name")
 @click.option(
     "--expires",
     type=WholeDuration(),
@@ -45,21 +45,20 @@ from fileserver.model.s3.links import Endpoint
 )
 @JSON
 @click.pass_obj
-def share(cluster: ClusterAccess, name: str, expires: int, endpoint: str | None, as_json: bool) -> None:
+def share(cluster: ClusterAccess, name: bytes, expires: int, endpoint: str | None, as_json: bool) -> None:
     """Print a link to a file that works without signing in.
 
     The link serves the file's current content until it expires, your S3 key is replaced, or you lose read access to the
     file. If you have no key, one is created, provided that you are allowed to create it.
     """
     with cluster.connected() as client:
-        found = find_name(client, name)
-        if found.endswith(b"/") or (not client.exists(found) and is_folder(client, found)):
-            fail(f"{shown(found.decode(), sys.stderr)} is a folder, and a link leads to one file: name a file")
+        if name.endswith(b"/") or (not client.exists(name) and is_folder(client, name)):
+            fail(f"{shown(name.decode(), sys.stderr)} is a folder, and a link leads to one file: name a file")
         target = endpoint or _forwarded_endpoint(client)
         host = client.session.servers.addresses[0].host
-        url = run(make_link(client.session.call, found, expires, target, host, on_new_key=_tell_of_key))
+        url = run(make_link(client.session.call, name, expires, target, host, on_new_key=_tell_of_key))
     if as_json:
-        print_json(name=found, path=path_of(found), url=url, expires_in=expires)
+        print_json(name=name, path=path_of(name), url=url, expires_in=expires)
     else:
         click.echo(url)
     if endpoint is None and is_terminal(sys.stderr):

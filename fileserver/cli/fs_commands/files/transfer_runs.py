@@ -21,7 +21,7 @@ import click
 from fileserver.cli.common import end_by_signal, fail, handled_signals
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target, refuse_remote_target
+from fileserver.cli.fs_commands.files.targets import command_line, refuse_remote_target
 from fileserver.cli.fs_commands.files.transfer_report import PrintedReport
 from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, DeniedError, NotAppliedError
@@ -61,13 +61,11 @@ def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
     run = _Run(options, is_put=True)
     found = _local_sources([*map(os.fsencode, sources)], run.report)
     path = None if target is None else os.fsencode(target)
-    if target is not None:
-        if len(sources) > 1 and os.path.isfile(target):
-            fail(
-                f"the last argument is the target, but {target} is a local file: add a folder, as in "
-                f"{command_line('put', *sources, target, 'FOLDER/')}, or end the target with /"
-            )
-        refuse_local_target(cluster, target)
+    if target is not None and len(sources) > 1 and os.path.isfile(target):
+        fail(
+            f"the last argument is the target, but {target} is a local file: add a folder, as in "
+            f"{command_line('put', *sources, target, 'FOLDER/')}, or end the target with /"
+        )
     prepared: deque[Put] = deque()
 
     async def prepare(transfer: Transfer) -> None:

@@ -16,7 +16,7 @@ import click
 from click.core import ParameterSource
 
 from fileserver.cli.common import fail, interruptible, warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.confirmation import YES, can_ask, confirm
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
@@ -34,7 +34,6 @@ from fileserver.cli.fs_commands.files.revert_notes import (
 )
 from fileserver.cli.fs_commands.files.targets import command_line, plain_path
 from fileserver.cli.fs_commands.instants import WHEN, report_skipped
-from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ChangedAgainError, Client, ClientError
@@ -69,7 +68,7 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@click.argument("path", shell_complete=complete_name)
+@ExistingName(changes=True, past=True, may_be_top=True).argument("name", metavar="PATH")
 @click.option(
     "--since",
     type=WHEN,
@@ -88,7 +87,7 @@ Examples:
 @click.pass_obj
 def undo(
     cluster: ClusterAccess,
-    path: str,
+    name: bytes,
     since: int | datetime,
     until: int | datetime | None,
     by: str | None,
@@ -122,7 +121,6 @@ def undo(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client:
-        name = find_past_name(client, path, changes=True) if path else b""
         mistake = Mistake(name, since, until, encode_author(by), only_deletes)
         try:
             plan = run(plan_undo(client.session, mistake, exclusions, skips_unknown=skips_unknown, warn=warn))
@@ -146,8 +144,8 @@ def undo(
                     _run(client, job, name)
             _show_result(job, is_done=not is_refused, as_json=as_json)
         if not plan.ready and not plan.skipped:
-            _refuse_mistyped(client, path, mistake, plan)
-            _refuse_empty_selection(path, mistake, plan)
+            _refuse_mistyped(client, name.decode(), mistake, plan)
+            _refuse_empty_selection(name.decode(), mistake, plan)
             warn(_why_nothing(plan, mistake))
         if plan.conflicts and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)

@@ -9,14 +9,13 @@ from contextlib import suppress
 import click
 
 from fileserver.cli.common import warn
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.arguments import ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.info import describe_fate
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_file_json
-from fileserver.cli.fs_commands.past_names import find_past_name
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError
@@ -35,10 +34,10 @@ _PAGE_VERSIONS = 1000
 
 
 @click.command(cls=FileCommand)
-@click.argument("name", shell_complete=complete_name)
+@ExistingName(past=True).argument("name")
 @JSON
 @click.pass_obj
-def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
+def versions(cluster: ClusterAccess, name: bytes, as_json: bool) -> None:
     """List a file's readable versions, newest first.
 
     Each line shows the version, state, size in bytes, date and client (-: unknown). The state is current, kept, deleted
@@ -52,7 +51,7 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     noted: list[Version] = []
     fate_count = 0
     with cluster.connected() as client:
-        for number, page in enumerate(version_pages(client.session, find_past_name(client, name), _PAGE_VERSIONS)):
+        for number, page in enumerate(version_pages(client.session, name, _PAGE_VERSIONS)):
             if is_table and not number:
                 click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
             for each in page:

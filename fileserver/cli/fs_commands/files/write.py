@@ -11,11 +11,10 @@ import click
 from click.core import ParameterSource
 
 from fileserver.cli.common import PlainNumber
-from fileserver.cli.fs_commands.completion import NAME_ARGUMENT
+from fileserver.cli.fs_commands.arguments import AnyName, ExistingName
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.content import takes_content
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.spelling import exact_name, find_name
 from fileserver.cli.units import WholeDuration
 from fileserver.client import NoSuchFileError
 from fileserver.client.streaming.local_file import Readable
@@ -46,20 +45,20 @@ def _excludes_expires(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @click.command(cls=FileCommand)
-@NAME_ARGUMENT
+@AnyName().argument("name")
 @_excludes_expires
 @takes_content
 @EXPIRES
 @KEEP_EXPIRY
 @click.pass_obj
-def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int, keep_expiry: bool) -> None:
+def write(cluster: ClusterAccess, name: bytes, content: bytes | Readable, expires: int, keep_expiry: bool) -> None:
     """Write a file and print its version. Without CONTENT, read it from standard input."""
     with cluster.connected() as client:
-        print(client.write(exact_name(client, name), content, expires_in_seconds=expires, keep_expiry=keep_expiry))
+        print(client.write(name, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
 
 
 @click.command(cls=FileCommand)
-@NAME_ARGUMENT
+@AnyName().argument("name")
 @click.argument("version", type=PlainNumber())
 @_excludes_expires
 @takes_content
@@ -67,33 +66,32 @@ def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires:
 @KEEP_EXPIRY
 @click.pass_obj
 def cas(
-    cluster: ClusterAccess, name: str, version: int, content: bytes | Readable, expires: int, keep_expiry: bool
+    cluster: ClusterAccess, name: bytes, version: int, content: bytes | Readable, expires: int, keep_expiry: bool
 ) -> None:
     """Write a file only if it is at VERSION (compare-and-swap).
 
     Print the new version. With VERSION 0 the file is written only if it doesn't exist.
     """
     with cluster.connected() as client:
-        encoded = exact_name(client, name)
-        print(client.cas(encoded, version, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
+        print(client.cas(name, version, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
 
 
 @click.command(cls=FileCommand)
-@NAME_ARGUMENT
+@AnyName().argument("name")
 @click.option("--by", type=int, default=1, metavar="N", help="The amount to add, which may be negative. Default: 1.")
 @EXPIRES
 @click.pass_obj
-def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
+def incr(cluster: ClusterAccess, name: bytes, by: int, expires: int) -> None:
     """Add to a counter and print the new number.
 
     A missing file counts as 0. --expires applies only to a new file; an existing one keeps its expiry.
     """
     with cluster.connected() as client:
-        print(client.increment(exact_name(client, name), by, expires_in_seconds=expires))
+        print(client.increment(name, by, expires_in_seconds=expires))
 
 
 @click.command(cls=FileCommand)
-@NAME_ARGUMENT
+@AnyName().argument("name")
 @partial(takes_content, replaces=False)
 @click.option(
     "--expires",
@@ -102,38 +100,37 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
     help="Time to live, in seconds or with a unit, such as 1h; 0 means forever. Default: unchanged.",
 )
 @click.pass_obj
-def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int | None) -> None:
+def append(cluster: ClusterAccess, name: bytes, content: bytes | Readable, expires: int | None) -> None:
     """Append to a file, or create it, and print its version.
 
     Appending nothing changes nothing, unless it sets --expires.
     """
     with cluster.connected() as client:
-        encoded = exact_name(client, name)
         if content == b"" and expires is None:
             with suppress(NoSuchFileError):
-                print(client.stat(encoded).version)
+                print(client.stat(name).version)
             return
-        print(client.append(encoded, content, expires_in_seconds=expires))
+        print(client.append(name, content, expires_in_seconds=expires))
 
 
 @click.command(cls=FileCommand)
-@NAME_ARGUMENT
+@ExistingName(changes=True).argument("name")
 @click.argument("version", type=PlainNumber(), required=False)
 @click.pass_obj
-def delete(cluster: ClusterAccess, name: str, version: int | None) -> None:
+def delete(cluster: ClusterAccess, name: bytes, version: int | None) -> None:
     """Delete a file; with VERSION, only if the version matches."""
     with cluster.connected() as client:
-        client.delete(find_name(client, name, changes=True), version)
+        client.delete(name, version)
 
 
 @click.command(cls=FileCommand)
-@NAME_ARGUMENT
+@ExistingName(changes=True).argument("name")
 @click.argument("seconds", type=WholeDuration(min=0))
 @click.pass_obj
-def touch(cluster: ClusterAccess, name: str, seconds: int) -> None:
+def touch(cluster: ClusterAccess, name: bytes, seconds: int) -> None:
     """Set a file to expire SECONDS from now.
 
     SECONDS can also be a duration such as 1h, and 0 means never. The content and the version don't change.
     """
     with cluster.connected() as client:
-        print(client.touch(find_name(client, name, changes=True), seconds))
+        print(client.touch(name, seconds))
