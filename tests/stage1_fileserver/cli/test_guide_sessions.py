@@ -10,7 +10,7 @@ pytestmark = pytest.mark.full
 DOCS = Path(__file__).parents[3] / "docs"
 
 
-@pytest.mark.parametrize("page", ["fs.md", "sync.md"])
+@pytest.mark.parametrize("page", ["sync.md"])
 def test_the_page_shows_the_real_output(page, fs, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("photos").mkdir()
@@ -25,8 +25,9 @@ def test_the_page_shows_the_real_output(page, fs, tmp_path, monkeypatch):
         assert (done.stdout + done.stderr).decode().splitlines() == expected.splitlines()
 
 
-def test_the_sessions_of_the_guide_to_files_continue_each_other(fs):
-    sessions = re.findall(r"(?s)```console\n(.*?)```", (DOCS / "files.md").read_text())
+@pytest.mark.parametrize("page", ["files.md", "fs.md"])
+def test_the_sessions_of_a_guide_continue_each_other(page, fs):
+    sessions = re.findall(r"(?s)```console\n(.*?)```", (DOCS / page).read_text())
     steps = "".join(sessions).split("$ quintet-fs ")[1:]
     assert steps
     for step in steps:
