@@ -205,3 +205,9 @@ def _abbreviated(servers: Sequence[Address]) -> str:
     """List addresses, leaving out a host that is the same as in the previous one."""
     others = (str(each.port if each.host == previous.host else each) for previous, each in pairwise(servers))
     return ", ".join((str(servers[0]), *others))
+
+
+def describe_missing_version(name: str, version: int) -> str:
+    """Say that a file lacks a version. Versions count the changes of all files, so the number may be another's."""
+    why = "that number is a deletion, a change of another file, or a version that isn't kept"
+    return f"{name} has no version {version}: {why}"

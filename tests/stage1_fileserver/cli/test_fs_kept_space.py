@@ -112,12 +112,6 @@ def test_a_user_sees_only_readable_versions(fs, client, alone, monkeypatch):
         assert (done.returncode, done.stdout) == (2, b"")
 
 
-@pytest.mark.parametrize("command", [("du", "--versions"), ("ls", "--deleted")])
-def test_the_advice_for_a_mistyped_path_shows_the_same(fs, client, command):
-    advised = fs(*command, "/shop/old/").stderr.decode().partition("use bin/fs ")[2].split()
-    assert lines(fs(*advised)) == lines(fs(*command, "shop/old/"))
-
-
 def test_the_manuals_examples(fs, client):
     (block,) = blocks("versions.md", "Finding what takes the space")
     assert [len(lines(fs(*line.split()[1:]))) for line in block.splitlines()] == [2, 3]

@@ -14,8 +14,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.client.core.messages import describe_missing_version
-from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, describe_missing_version
 from fileserver.client.file_revert import describe_files, revert_version
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.purging import purge_fully
