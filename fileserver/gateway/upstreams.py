@@ -14,9 +14,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
-from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.errors import ClientError, NoSuchFileError, OutcomeUnknownError, ProtocolError
 from fileserver.client.operating.members import relay
 from fileserver.client.session import (
+    Call,
     Channel,
     Download,
     Driver,
@@ -29,9 +30,10 @@ from fileserver.client.session import (
 )
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_driver import AsyncioDriver
+from fileserver.host.logs.file_trail import current_trail
 from fileserver.model.access.users import NOT_SIGNED_IN, Author
 from fileserver.model.admin import Top
-from fileserver.model.answers import Details, Status
+from fileserver.model.answers import Details, EventContent, Status
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Name
 from fileserver.model.health.status import ServerStatus
@@ -64,6 +66,31 @@ class _LocalSession(PipeliningSession):
     medium_connections = 1
 
 
+class _LoggedSession(_LocalSession):
+    """Adds the files of every call, download and upload to the trail of the HTTP request that has caused it."""
+
+    async def perform(self, call: Call, timeout_seconds: float | None = None) -> Reply:
+        """See `Session.perform`."""
+        trail = current_trail.get()
+        if trail is None:
+            return await super().perform(call, timeout_seconds)
+        try:
+            reply = await super().perform(call, timeout_seconds)
+        except (OutcomeUnknownError, ProtocolError, asyncio.CancelledError):
+            trail.add(call.request)
+            raise
+        except ClientError:
+            trail.add_refused(call.request)
+            raise
+        trail.add(call.request)
+        answer: object = reply
+        if isinstance(answer, Download):
+            answer = answer.item
+        if isinstance(answer, EventContent):
+            trail.add_name(answer.event.name)
+        return reply
+
+
 class Principal(NamedTuple):
     """The sender whose permissions a session has."""
 
@@ -79,7 +106,9 @@ class Principal(NamedTuple):
 class _Sender:
     """The two sessions of one principal."""
 
-    def __init__(self, connect: Connect, principal: Principal, timeout_seconds: float, retry: Retry) -> None:
+    def __init__(
+        self, connect: Connect, principal: Principal, timeout_seconds: float, retry: Retry, kind: type[_LocalSession]
+    ) -> None:
         address, certified_user, user, credential, sign_in = principal
         driver = AsyncioDriver(partial(connect, address, certified_user))
         name = user or certified_user or address.encode()
@@ -87,7 +116,7 @@ class _Sender:
         def new_session(*, is_counted: bool) -> PipeliningSession:
             act_as = ActAs(name or b"-", credential, is_counted)
             greeting: list[SignIn | ActAs] = [act_as] if sign_in is None else [sign_in, act_as]
-            return _LocalSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
+            return kind(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
 
         self.counted: Final = new_session(is_counted=True)
         self.uncounted: Final = new_session(is_counted=False)
@@ -233,7 +262,8 @@ class Upstreams:
     ) -> None:
         """``blob_directory`` has the server's large content; None if it has no disk."""
         self._blob_directory: Final = blob_directory
-        self._new_sender: Final = partial(_Sender, connect, timeout_seconds=timeout_seconds, retry=retry)
+        kind = _LoggedSession if config.access_log else _LocalSession
+        self._new_sender: Final = partial(_Sender, connect, timeout_seconds=timeout_seconds, retry=retry, kind=kind)
         self._senders: Final[dict[Principal, _Sender]] = {}
         # The server must not close an idle connection at the moment when a request is sent on it.
         self._age_max: Final = config.idle_timeout_us / 2e6 or float("inf")

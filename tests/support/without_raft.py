@@ -11,13 +11,15 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import trio
 
 from fileserver.config import Address, ClusterConfig, load_config
+from fileserver.host.logs.request_log import request_log
 from fileserver.host.ports.binding import listen
 from fileserver.host.ports.tls import TlsContexts
 from fileserver.model.access.users import OPERATOR
@@ -47,8 +49,9 @@ CLOCK_ERROR_VARIABLE = "TEST_CLOCK_ERROR_FILE"
 class Server:
     """A running server. Its members are those of `fileserver.testing.Cluster`, so that helpers work with both."""
 
-    def __init__(self, config: ClusterConfig, pid: int) -> None:
+    def __init__(self, config: ClusterConfig, pid: int, directory: Path) -> None:
         self._config, self.pid = config, pid
+        self.directory = directory
         self.servers = [str(self.address())]
 
     def address(self, server_id: int = 1, port: str = "client") -> Address:
@@ -73,7 +76,7 @@ def server_without_raft(**settings: object) -> Iterator[Server]:
         command = [sys.executable, "-m", __name__, str(file)]
         with Process(command, cwd=ROOT, env=os.environ | FORKED, stdout=subprocess.PIPE) as process:
             assert process.stdout.readline(), "the server didn't start"
-            yield Server(load_config(file), process.pid)
+            yield Server(load_config(file), process.pid, file.parent)
             assert process.poll() is None, "the server has ended by itself"
             process.kill()  # The gateway follows.
 
@@ -88,20 +91,29 @@ def _wall_clock() -> Callable[[], int]:
     return read_us
 
 
+def _audit(directory: Path, event: str, details: dict[str, str]) -> None:
+    """Write a line before the client gets its reply, and without the real audit log's throttling."""
+    with (directory / "audit.log").open("a") as log:
+        print(json.dumps({"event": event, **details}), file=log)
+
+
 async def _serve(file: Path) -> None:
     config, runtime = load_config(file), TrioRuntime()
     loop, store = EventLoop(runtime.now_us), Store(History(config.history_bytes))
     backend = AloneBackend(loop.now_us, loop.wake, store, config.max_file_bytes, _wall_clock())
+    logs = ExitStack()  # The process is killed, so the logs are never closed.
     service = Service(
         backend,
         loop.now_us,
         loop.wake,
-        AccessControl(store, _OPERATOR_TOKEN.encode()),
+        AccessControl(store, _OPERATOR_TOKEN.encode(), partial(_audit, file.parent) if config.audit_log else None),
         config=config,
+        log=logs.enter_context(request_log(file.parent, config)),
         work_us=WorkClock().read_us,
     )
     listeners = {port: listen(each.host, each.port) for port, each in config.server(1).addresses.items()}
-    limits, memcached = Limits(max_file_bytes=config.max_file_bytes), {MemcachedConversation: listeners["memcached"]}
+    limits = Limits(max_file_bytes=config.max_file_bytes)
+    memcached = {partial(MemcachedConversation, allow_flush=config.allow_flush): listeners["memcached"]}
     clients = ClientLoop(service, listeners["client"], loop, limits, lambda: None, memcached)
     web = {port: listeners[port] for port in ("http", "s3")}
     gateway = GatewayProcess(config, 1, web, file.parent, backend.status, str, clients, TlsContexts(config, 1))

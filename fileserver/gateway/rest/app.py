@@ -157,10 +157,12 @@ class RestApi:
             "/admin": _readable(partial(overviews.admin_view, tls=tls)),
             "/cluster": _readable(ClusterStates(config, server_id, upstreams, tls).respond),
         }
+        self.operations: Final = {
+            f"{method} {route}": (method, route) for route, handlers in self._routes.items() for method in handlers
+        }
         self._changes: Final = frozenset(
-            f"{method} {route}"
-            for route, handlers in self._routes.items()
-            for method in handlers
+            operation
+            for operation, (method, route) in self.operations.items()
             if method not in ("GET", "HEAD") or route in CHANGING_GETS
         ).difference(_FOR_NON_WRITERS)
 

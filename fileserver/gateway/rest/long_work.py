@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from typing import Final, Generic, Self, TypeVar, cast
 
 from fileserver.client.file_revert import Streamer
@@ -105,8 +106,9 @@ _THREADS: Final = ThreadPoolExecutor(4, "long-work")
 async def in_thread(work: Callable[[Streamer], Awaitable[T]], session: Streamer) -> T:
     """Return the result of work that awaits nothing but the session. It waits if all threads are busy."""
     caller = _BlockingCaller(session)
+    context = copy_context()  # The access log finds the request through it.
     try:
-        return await caller.loop.run_in_executor(_THREADS, lambda: run(work(caller)))
+        return await caller.loop.run_in_executor(_THREADS, context.run, lambda: run(work(caller)))
     finally:
         # The work outlives a cancellation, and stays queued if no thread can be started.
         caller.is_abandoned = True

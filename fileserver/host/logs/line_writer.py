@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -34,11 +35,17 @@ class LineWriter:
     """
 
     def __init__(
-        self, target: int | LogFile, *, errors: str = "backslashreplace", lost_note: Callable[[int], str] = _lost_note
+        self,
+        target: int | LogFile,
+        *,
+        errors: str = "backslashreplace",
+        lost_note: Callable[[int], str] = _lost_note,
+        pause_seconds: float = 0,
     ) -> None:
         """Take over a log file, or write to a file descriptor, which can be closed later.
 
-        ``errors`` says how to encode what isn't UTF-8. ``lost_note`` makes the line about dropped lines.
+        ``errors`` says how to encode what isn't UTF-8. ``lost_note`` makes the line about dropped lines. After a write,
+        lines gather for ``pause_seconds``: in a busy log, waking the thread for each would cost more than the line.
         """
         self._target: Final = os.dup(target) if isinstance(target, int) else target
         self._is_permanent: Callable[[str], object] = lambda _line: False
@@ -46,6 +53,7 @@ class LineWriter:
             self._is_permanent = target.is_permanent
         self._lost_note: Final = lost_note
         self._errors = errors
+        self._pause_seconds: Final = pause_seconds
         self._changed = Condition()
         self._waiting: deque[str] = deque()
         self._lost = 0
@@ -102,6 +110,8 @@ class LineWriter:
                     self._lost -= lost  # The batch has reported these.
                 else:
                     self._lost += len(lines) - len(permanent)
+            if self._pause_seconds and len(lines) < count_max:
+                time.sleep(self._pause_seconds)
         if isinstance(target, int):
             os.close(target)
         else:

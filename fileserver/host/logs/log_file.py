@@ -82,8 +82,12 @@ class LogFile:
             os.replace(self._path, older)
             return
         self._kept_bytes = self._path.stat().st_size  # If the disk is full, don't try again with each line.
-        create = partial(open, mode="w", opener=partial(os.open, mode=0o600))
-        with self._path.open(errors="ignore") as lines, create(older) as others, create(f"{self._path}.new") as kept:
+        create = partial(open, mode="w", encoding="utf-8", opener=partial(os.open, mode=0o600))
+        with (
+            self._path.open(encoding="utf-8", errors="ignore") as lines,
+            create(older) as others,
+            create(f"{self._path}.new") as kept,
+        ):
             for line in lines:
                 if self.is_permanent(line):
                     kept.write(line)

@@ -1,7 +1,7 @@
-"""The log of slow requests and the access log, which have the same lines. The server and its gateway both write them.
+"""The log of slow requests and the access log, which the server and its gateway both write.
 
-A line has only the fields of `AnsweredRequest`. Nothing else of a request is ever passed in, so no secret needs
-removing.
+A line has only the fields of `AnsweredRequest`, and in the access log the names of files. Nothing else of a request is
+ever passed in, so no secret needs removing.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from fileserver.config import ClusterConfig
+from fileserver.host.logs.accessed_files import AccessedFiles
 from fileserver.host.logs.json_log import JsonLog
 from fileserver.host.logs.log_file import LogFile
 from fileserver.host.monitoring.traffic import Who
@@ -19,6 +20,7 @@ from fileserver.host.monitoring.traffic import Who
 SLOW_LOG_NAME: Final = "slow.log"
 ACCESS_LOG_NAME: Final = "access.log"
 _NEVER_US: Final = 1 << 59
+_ACCESS_PAUSE_SECONDS: Final = 0.01
 _PATH_BYTES_MAX: Final = 1024
 
 
@@ -33,6 +35,8 @@ class AnsweredRequest(NamedTuple):
     waited_us: int
     """From the arrival of the whole request until the beginning of the reply."""
     waits_on_purpose: bool = False
+    forwarded_for: str = ""
+    """What the client or its proxy claims about the origin. Nothing but the logs may use it."""
 
 
 class RequestLog:
@@ -50,8 +54,10 @@ class RequestLog:
             least_us = _NEVER_US
         self.least_us: Final = least_us
         """Requests that have waited less needn't be passed to `write`."""
+        self.names_files: Final = access is not None
+        """Whether `write` needs the files of a request."""
 
-    def write(self, entry: AnsweredRequest) -> None:
+    def write(self, entry: AnsweredRequest, files: AccessedFiles | None = None) -> None:
         """Write a line to each log that it belongs in."""
         fields = {
             **entry.who._asdict(),
@@ -61,8 +67,10 @@ class RequestLog:
             "bytes": entry.size_bytes,
             "seconds": round(entry.waited_us / 1e6, 4),
         }
+        if entry.forwarded_for:
+            fields["forwarded_for"] = entry.forwarded_for
         if self._access:
-            self._access.write(fields)
+            self._access.write(fields if files is None else fields | files.fields())
         if self._slow and entry.waited_us >= self._slow_us and not entry.waits_on_purpose:
             self._slow.write(fields, entry.who.user)  # One stall makes thousands of requests slow.
 
@@ -76,5 +84,6 @@ def request_log(directory: Path, config: ClusterConfig) -> Iterator[RequestLog]:
             slow = stack.enter_context(JsonLog(LogFile(directory / SLOW_LOG_NAME, config.log_file_bytes)))
         access = None
         if config.access_log:
-            access = stack.enter_context(JsonLog(LogFile(directory / ACCESS_LOG_NAME, config.log_file_bytes)))
+            file = LogFile(directory / ACCESS_LOG_NAME, config.log_file_bytes)
+            access = stack.enter_context(JsonLog(file, _ACCESS_PAUSE_SECONDS))
         yield RequestLog(slow, config.slow_request_us, access)

@@ -40,7 +40,7 @@ from fileserver.model.errors import (
 )
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
-from fileserver.server.frontends.log_entries import entry_for
+from fileserver.server.frontends.log_entries import entry_for, files_in
 from fileserver.server.frontends.output import Output, Reply, as_whole
 from fileserver.server.service.access import is_operator
 from fileserver.server.service.accounting.tally import RELAYED, Tally
@@ -347,7 +347,8 @@ class Conversation(Generic[RequestT]):
         service = self._service
         waited_us = service.scheduler.now_us() - self.tally.began_us
         if waited_us >= service.log.least_us and self.tally.protocol != RELAYED:
-            service.log.write(entry_for(service.activity.who(self), request, reply, waited_us))
+            files = files_in(request, reply) if service.log.names_files else None
+            service.log.write(entry_for(service.activity.who(self), request, reply, waited_us), files)
 
     def _reply_at_once(self, reply: Reply) -> None:
         """Reply to a request that needs no service."""

@@ -5,14 +5,17 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from fileserver.host.logs.accessed_files import AccessedFiles
 from fileserver.host.logs.request_log import AnsweredRequest
 from fileserver.host.monitoring.traffic import Who
 from fileserver.model.commands import Proposal
-from fileserver.model.queries import GetProgress, SignIn
+from fileserver.model.queries import GetProgress, ReadEntry, ReadMany, SignIn
+from fileserver.server.frontends.memcached.calls import Lookup
 from fileserver.server.frontends.output import Reply
 from fileserver.server.service.accounting.activity import subject_of
 
 _match_error: Final = re.compile(rb"ERR_[A-Z_]+|(?:SERVER_|CLIENT_)?ERROR").match
+_match_entry: Final = re.compile(rb"ENTRY \d+ \S+ \d+ (\S+)\r\n").match
 
 
 def entry_for(who: Who, request: object, reply: Reply, waited_us: int) -> AnsweredRequest:
@@ -28,3 +31,14 @@ def entry_for(who: Who, request: object, reply: Reply, waited_us: int) -> Answer
     path = b"" if is_sign_in else subject_of(request) or b""
     waits = isinstance(request, GetProgress) or (is_sign_in and error is not None)
     return AnsweredRequest(who, type(request).__name__, path, outcome, sum(map(len, pieces)), waited_us, waits)
+
+
+def files_in(request: object, reply: Reply) -> AccessedFiles:
+    """Return the files that a request accesses, or would have if it was refused."""
+    files = AccessedFiles()
+    files.add(ReadMany(request.names) if isinstance(request, Lookup) else request)
+    if isinstance(request, ReadEntry):
+        head = reply if isinstance(reply, bytes) else reply[0]
+        if isinstance(head, bytes) and (entry := _match_entry(head)):
+            files.names[entry[1]] = None
+    return files

@@ -17,6 +17,7 @@ from fileserver.gateway.rest.arguments import Prefix, parameters
 from fileserver.gateway.rest.zip_writer import ZipMember, ZipWriter
 from fileserver.gateway.upstreams import Upstream, content_of
 from fileserver.host.http.errors import Problem
+from fileserver.host.logs.file_trail import current_trail
 from fileserver.model.answers import FilePage
 from fileserver.model.attributes.metadata import mode_in, parse_mtime
 from fileserver.model.content.contents import bytes_of
@@ -55,9 +56,15 @@ async def zip_response(request: Request, upstream: Upstream) -> Response:
 
 
 async def _selected(dump: Download, prefix: Prefix) -> AsyncIterator[tuple[Name, File]]:
+    """Yield the files with the prefix. The access log names those that become members, instead of the prefix."""
+    trail = current_trail.get()
+    if trail is not None:
+        trail.forget_prefixes()
     async for page in dump.pages(FilePage):
         for name, file in page.files:
             if prefix.selects(name):
+                if trail is not None and not is_lock(file):
+                    trail.add_name(name)
                 yield name, file
 
 
