@@ -15,6 +15,8 @@ from urllib.parse import quote, unquote_to_bytes
 from fileserver.model.files import NAME_BYTES_MAX, PATH_BYTES_MAX, Name
 
 AFTER_ALL_PATHS: Final = b"\xff\xff"
+FIRST_SUFFIX: Final = b"%00"
+"""Appended to a prefix, this gives the first path below it, which no permission for a subfolder covers."""
 _AFTER_ALL_NAMES: Final = b"\xff" * (NAME_BYTES_MAX + 1)
 _is_printable_ascii: Final = re.compile(rb"[ -~]*").fullmatch
 _LAST_SPACE: Final = 0x3000

@@ -29,6 +29,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from fileserver.client.access.own_rights import writable_prefixes
 from fileserver.client.errors import BadRequestError, DeniedError, NoSuchFileError
 from fileserver.client.history.past import find_instant, skipping_notes
 from fileserver.client.session import Session, Task, files_in, status_in
@@ -144,9 +145,7 @@ class FileSystem:
             for note in skipping_notes(instant.unknown):
                 self._options.report(note)
             return
-        with suppress(DeniedError):
-            await session.call(MayWrite(folder or name_of(b"\0")))  # Only a permission for all files covers that name.
-            self._may_write_all = True
+        self._may_write_all = folder.startswith(await writable_prefixes(session))
         await self._coherence.start()
         chores: dict[str, Callable[[], Awaitable[None]]] = {
             "follow changes": self._coherence.follow,

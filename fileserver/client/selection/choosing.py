@@ -19,7 +19,7 @@ from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
 from fileserver.model.locks.lock_marks import is_announcement, is_lock, was_lock
-from fileserver.model.names import is_too_long, path_of, up_to_slash
+from fileserver.model.names import FIRST_SUFFIX, is_too_long, path_of, up_to_slash
 from fileserver.model.queries import Info, ListFiles, ListRules
 
 _IsLock: TypeAlias = Callable[[Name, File], bool]
@@ -157,7 +157,7 @@ async def may_read_all(session: AnySession, prefix: Name, *, counts_public: bool
     ``counts_public`` accepts a bucket that everybody may list, which is enough only for listings of the present.
     """
     # A query is denied only if no name with its prefix is readable. So ask below any permission for a subfolder.
-    probe = prefix if is_too_long(prefix + b"%00") else prefix + b"%00"
+    probe = prefix if is_too_long(prefix + FIRST_SUFFIX) else prefix + FIRST_SUFFIX
     try:
         await session.call(ListFiles(probe, limit=1) if counts_public else ListRules(probe))
     except DeniedError as error:

@@ -35,6 +35,7 @@ from fileserver.model.queries import SignIn
 from fileserver.protocol.details import format_date
 from fileserver.server.service.accounting.user_counts import UserCounts
 from fileserver.server.service.caller import Caller, Recipient, guarded
+from fileserver.server.service.harmless_denials import is_on_the_way
 from fileserver.store.store import Store
 
 AuditLog: TypeAlias = Callable[[str, dict[str, str]], None]
@@ -272,7 +273,9 @@ class AccessControl:
     def deny(self, caller: Caller, title: str, name: Name = b"") -> Denied:
         """Record that a query was denied, and return the error."""
         caller.tally.refusals += 1
-        self._record("denied", caller, caller.author, request=title.encode(), name=name)
+        bucket = self._store.buckets.settings_of(name + b"/")
+        if self.is_audited and not is_on_the_way(title, name, self.rights(caller), bucket):
+            self._record("denied", caller, caller.author, request=title.encode(), name=name)
         return self.denial(caller)
 
     def denial(self, caller: Caller) -> Denied:

@@ -1,5 +1,6 @@
 """The page offers nothing that a user's permissions rule out."""
 
+import json
 import re
 from contextlib import contextmanager
 from http import HTTPStatus
@@ -14,7 +15,7 @@ from tests.support.browser import button, choose, manage, sign_in
 
 @pytest.fixture(scope="module")
 def server():
-    with testing.cluster() as cluster:
+    with testing.cluster(audit_log=True) as cluster:
         yield cluster
 
 
@@ -41,6 +42,8 @@ def signed_in(browser, server, user, token):
             sign_in(page, user, token)
         yield page
         assert (denied, page.page_errors()) == ([], [])
+    events = map(json.loads, next(server.directory.rglob("audit.log")).read_text().splitlines())
+    assert [it for it in events if (it["event"], it["user"]) == ("denied", user)] == []
 
 
 def expect_tools(page, buttons, items=()):
