@@ -157,9 +157,12 @@ class GoneError(ClientError):
         super().__init__(version)
         self.version = version
         """The oldest version that it remembers."""
+        self.why = ""
+        """What a request for one version of a file didn't find."""
 
     def __str__(self) -> str:
-        return f"the history begins with version {self.version}"
+        beginning = f"the history begins with version {self.version}"
+        return f"{self.why}; {beginning}" if self.why else beginning
 
 
 class UnknownPastError(GoneError):

@@ -7,7 +7,14 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final, assert_never
 
-from fileserver.client.errors import BadRequestError, ClientError, DataLossError, NotAppliedError, SplitDatabaseError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DataLossError,
+    GoneError,
+    NotAppliedError,
+    SplitDatabaseError,
+)
 from fileserver.client.selection.clashes import ClashError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import path_of_url
@@ -92,6 +99,8 @@ def _without_reason(exception: Exception) -> Problem:
     match exception:
         case Problem():
             return exception
+        case GoneError() if exception.why:
+            return Problem(HTTPStatus.GONE, str(exception))
         case ClientError(error=error) if error is not None and (problem := _problem_of(error)):
             return problem
         case DataLossError():

@@ -668,9 +668,9 @@ def test_a_read_under_a_rule_does_not_blame_the_history(tmp_path):
         other = client.write(scene.b, "1")
         client.write(scene.a, "3")
         client.write(scene.b, "2")
-        with pytest.raises(GoneError):
+        with pytest.raises(GoneError, match="a change of another file"):
             client.read(scene.a, version=other)
-        with pytest.raises(GoneError):
+        with pytest.raises(GoneError, match="a change of another file"):
             client.read_into(scene.a, BytesIO(), version=other)
         with pytest.raises(AssertionError, match=r"410.*a change of another file"):
             scene.http(f"GET /files/{scene.a}?version={other}")

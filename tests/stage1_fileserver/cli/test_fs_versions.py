@@ -345,7 +345,7 @@ def test_purge(fs, ok, client):
     ok(f"purge p2 --version {first}")
     for command in "purge", "read", "revert":
         done = fs(command, "p2", "--version", first)
-        assert (done.returncode, done.stdout) == (1, b"")
+        assert (done.returncode, "isn't kept" in one_line(done)) == (1, True)
     assert ok(f"read p2 --version {second}") == ["b"]
     ok("purge p2")
     assert [each.version for each in client.versions("p2")] == [current]
