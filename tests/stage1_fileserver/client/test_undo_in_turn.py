@@ -73,7 +73,7 @@ def test_a_repair_with_other_content_stays_in_the_way(anna, app, top, size):
     since = anna.write(top + "a", b"g" * size) + 1
     for client, byte in (app, b"1"), (anna, b"r"), (app, b"2"):
         client.write(top + "a", byte * size)
-    with pytest.raises(ChangedAgainError, match="changed again by anna"):
+    with pytest.raises(ChangedAgainError, match="changed by anna between"):
         anna.undo(top, since, by="app")
 
 
@@ -95,3 +95,14 @@ def test_only_deletes_leaves_renamed_files_alone(anna, top, size):
     anna.delete(top + "c")
     assert anna.undo(top, since, only_deletes=True) == 2
     assert {*contents(anna, top)} == {"renamed", "gone", "c"}
+
+
+def test_a_change_between_those_to_take_back_is_not_called_a_later_one(anna, app, top):
+    anna.write(top + "x", "good")
+    first = app.write(top + "x", "bad")
+    anna.write(top + "x", "better")
+    last = app.write(top + "x", "bad again")
+    with pytest.raises(ChangedAgainError, match="changed by anna between two of the changes"):
+        anna.undo(top, first, by="app")
+    assert anna.undo(top, last, by="app") == 1
+    assert anna.read(top + "x").text == "better"

@@ -551,6 +551,11 @@ _UNDONE: Final = _object(
             "not_kept": {**_TEXTS, "description": "the replaced and deleted files that no retention rule keeps"},
             "beyond_net": {**_TEXTS, "description": "those of `not_kept` whose content the safety net won't keep"},
             "postponed": {**_TEXTS, "description": "the `skipped` files that would need a further request"},
+            "reasons": {
+                "type": "object",
+                "additionalProperties": {"type": "string"},
+                "description": "for people: why each of the other `skipped` files is in the way, by its path",
+            },
             "would_lose": {**_TEXTS, "description": "the files whose content the history may lose; see `allow_loss`"},
         }
     ),
