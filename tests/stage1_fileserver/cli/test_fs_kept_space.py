@@ -5,7 +5,9 @@ import re
 import pytest
 
 from fileserver.client import Client
-from fileserver.client.history import all_versions
+from fileserver.client.history import all_versions, unfinished_uploads
+from fileserver.client.session import run
+from fileserver.model.commands import BeginUpload, Proposal, PutPart
 from tests.support.cli.folders import fill, lines, objects
 from tests.support.deployment.manual import blocks
 
@@ -34,9 +36,19 @@ def test_du_includes_kept_versions_and_folders_without_files(fs, client):
     named = fs("du", "--versions", "shop/old", "shop/live", "shop/a b", "shopping")
     assert lines(named) == ["70\tshop/old/", "7\tshop/live", "100\tshop/a%20b", "1000\tshopping"]
     (total,) = objects(fs("du", "--versions", "-s", "--json", "shop/"))
-    earlier = {"kept_versions": 9, "kept_bytes": 773, "net_versions": 0, "net_bytes": 0}
+    earlier = {"kept_versions": 9, "kept_bytes": 773, "net_versions": 0, "net_bytes": 0, "upload_bytes": 0}
     assert total == {"name": "shop/", "path": "shop/", "size": 785, "files": 2, **earlier}
     assert fs("du", "--versions", "shop/li").returncode == 1
+
+
+def test_du_includes_unfinished_uploads(fs, client, monkeypatch):
+    monkeypatch.setattr(unfinished_uploads, "LISTED_MAX", 2)
+    for name, upload in ((b"parts/a", b"1"), (b"parts/a", b"2"), (b"parts/ab", b"1")):
+        for command in (BeginUpload(name, upload), PutPart(name, upload, 1, b"12345", 5)):
+            run(client.session.call(Proposal((command,))))
+    (total,) = objects(fs("du", "--versions", "--json", "parts/"))
+    assert (total["size"], total["files"], total["upload_bytes"]) == (15, 0, 15)
+    assert lines(fs("du", "--versions", "parts/a")) == ["10\tparts/a"]
 
 
 @pytest.fixture

@@ -22,6 +22,7 @@ from fileserver.cli.fs_commands.spelling import folders_above, shown, with_slash
 from fileserver.cli.units import short_size
 from fileserver.client import Client, ClientError, NoSuchFileError
 from fileserver.client.history.all_versions import file_versions, folder_versions
+from fileserver.client.history.unfinished_uploads import unfinished_uploads
 from fileserver.client.session import expect, pages_in, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import Metadata
@@ -32,15 +33,15 @@ from fileserver.model.queries import ListFiles, Stat
 
 _FEW_FILES: Final = 32
 """Folders with fewer files are listed in one batch."""
-_Item: TypeAlias = tuple[Name, int, VersionKind]
-"""A name, a size, and the kind of that version. Those in the safety net are `VersionKind.RECENT`."""
+_Item: TypeAlias = tuple[Name, int, VersionKind | None]
+"""A name, a size, and the kind of that version: `VersionKind.RECENT` in the safety net, and None for an upload."""
 _Found: TypeAlias = tuple[Name, Iterable[_Item]] | None
 """A file's name or a folder's prefix, with its items; None if there is neither."""
 
 
 @attrs.define
 class _Usage:
-    """The size includes the versions that retention rules and the safety net keep."""
+    """The size includes the versions that retention rules and the safety net keep, and unfinished uploads."""
 
     size_bytes: int = 0
     files: int = 0
@@ -48,6 +49,7 @@ class _Usage:
     kept_versions: int = 0
     net_bytes: int = 0
     net_versions: int = 0
+    upload_bytes: int = 0
 
     def add(self, other: _Usage) -> None:
         self.size_bytes += other.size_bytes
@@ -56,13 +58,14 @@ class _Usage:
         self.kept_versions += other.kept_versions
         self.net_bytes += other.net_bytes
         self.net_versions += other.net_versions
+        self.upload_bytes += other.upload_bytes
 
 
 @click.command(cls=FileCommand)
 @ExistingName(past=itemgetter("with_versions"), may_be_top=True).argument("folders", nargs=-1, metavar="[FOLDER]...")
 @click.option("-s", "--summarize", is_flag=True, help="Show only the total of each FOLDER.")
 @click.option("-d", "--max-depth", type=PlainNumber(), metavar="N", help="Show only N levels of folders below FOLDER.")
-@click.option("--versions", "with_versions", is_flag=True, help="Include earlier versions and deleted files.")
+@click.option("--versions", "with_versions", is_flag=True, help="Include earlier versions and unfinished uploads.")
 @HUMAN_READABLE
 @JSON
 @click.pass_obj
@@ -81,15 +84,16 @@ def du(
     covers the whole cluster, shown as ''. As with quotas, a copy counts in full even though it shares the original's
     content.
 
-    --versions adds the versions that retention rules keep, and those in the safety net if you may write them; --json
-    tells the two apart. Each version counts in full, so the total can exceed what keep shows.
+    --versions adds the versions that retention rules keep, also of deleted files, those in the safety net if you may
+    write them, and the parts of unfinished S3 uploads; --json tells them apart. Each version counts in full, so the
+    total can exceed what keep shows.
     """
 
     def show(name: Name, usage: _Usage) -> None:
         if as_json:
             kept = {"kept_versions": usage.kept_versions, "kept_bytes": usage.kept_bytes}
             in_net = {"net_versions": usage.net_versions, "net_bytes": usage.net_bytes}
-            earlier = kept | in_net if with_versions else {}
+            earlier = kept | in_net | {"upload_bytes": usage.upload_bytes} if with_versions else {}
             print_json(name=name, path=path_of(name), size=usage.size_bytes, files=usage.files, **earlier)
         else:
             sys.stdout.buffer.write(f"{short_size(usage.size_bytes) if is_short else usage.size_bytes}\t".encode())
@@ -153,10 +157,16 @@ def _with_versions(client: Client, name: Name, *, has_net: bool) -> _Found:
     prefix = name and with_slash(name)
     if not is_too_long(prefix):
         items = _items_of(folder_versions, client, prefix, has_net=has_net)
-        if items is not None or not name:
-            return prefix, items or ()
+        uploads = _uploads(client, prefix)
+        if items is not None or uploads or not name:
+            return prefix, chain(items or (), uploads)
     items = _items_of(file_versions, client, name, has_net=has_net)
-    return None if items is None else (name, items)
+    uploads = [each for each in _uploads(client, name) if each[0] == name]
+    return None if items is None and not uploads else (name, chain(items or (), uploads))
+
+
+def _uploads(client: Client, prefix: Name) -> list[_Item]:
+    return [(each.name, each.size, None) for each in run(unfinished_uploads(client.session, prefix))]
 
 
 def _items_of(
@@ -193,6 +203,8 @@ def _by_parent(items: Iterable[_Item]) -> Iterator[tuple[Name, _Usage]]:
             elif kind is VersionKind.RECENT:
                 usage.net_bytes += size_bytes
                 usage.net_versions += 1
+            elif kind is None:
+                usage.upload_bytes += size_bytes
             elif name != parent:
                 usage.files += 1
         yield parent, usage

@@ -10,6 +10,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from fileserver.client.access.prefix_settings import PrefixSettings, read_settings
+from fileserver.client.history.unfinished_uploads import unfinished_uploads
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, flag, number, parameters, path_of_url, switch
@@ -226,7 +227,14 @@ async def _usage(call: S3Call, days: int) -> dict[str, Any]:
             size_bytes += file.size
             if days and midnight_after(max(file.modified_us, file.renamed_us), days) <= tonight_us:
                 due_files += 1
-    return {"files": files, "bytes": size_bytes, "due_files": due_files, "is_complete": listed < SIZED_FILES_MAX}
+    uploads = await unfinished_uploads(call.sender.upstream, marker)
+    return {
+        "files": files,
+        "bytes": size_bytes,
+        "upload_bytes": sum(each.size for each in uploads),
+        "due_files": due_files,
+        "is_complete": listed < SIZED_FILES_MAX,
+    }
 
 
 async def _set_quota(call: S3Call, bytes_max: int) -> None:

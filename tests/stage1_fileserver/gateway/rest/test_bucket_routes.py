@@ -199,7 +199,7 @@ def test_the_usage_says_what_an_expiry_would_delete(site, bucket):
     site.root.write(f"{bucket}/folder/", b"")
     site.root.write(f"{bucket}/folder/a", b"123")
     usage = site.ask("GET", f"/buckets/{bucket}?usage&days=1").json
-    assert usage == {"files": 1, "bytes": 3, "due_files": 0, "is_complete": True}
+    assert usage == {"files": 1, "bytes": 3, "upload_bytes": 0, "due_files": 0, "is_complete": True}
 
 
 def test_the_usage_counts_the_files_that_would_expire_tonight(tmp_path, monkeypatch):
