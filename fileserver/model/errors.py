@@ -46,6 +46,7 @@ class Reason(Enum):
     CONTENT_TOO_LARGE = "content is larger than {} bytes"
     TRANSACTION_TOO_LARGE = "the contents of a transaction have at most {} bytes"
     TRANSACTION_TOO_LONG = "the transaction has too many requests or attributes"
+    UNSUPPORTED_KEY = "Idempotency-Key can't be honoured: {}"
 
     # The store has refused a proposal
     TOO_LARGE = "the file would become larger than the limit"

@@ -65,7 +65,7 @@ class UnsupportedKey(Problem):
     """A request can't honour its key, so it hasn't changed anything."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(HTTPStatus.BAD_REQUEST, f"Idempotency-Key can't be honoured: {why}")
+        super().__init__(HTTPStatus.BAD_REQUEST, Reason.UNSUPPORTED_KEY.text(why), reason=Reason.UNSUPPORTED_KEY)
 
 
 class Repetition(Exception):
