@@ -18,7 +18,7 @@ import { Uploads } from "./files/uploads.js";
 import { FilesView } from "./files/view.js";
 import { createFrame } from "./frame.js";
 import { OverviewView } from "./overview/view.js";
-import { clearNotices } from "./parts/dialogs.js";
+import { clearNotices, showWaiting } from "./parts/dialogs.js";
 import { Settings } from "./parts/settings.js";
 import { Kept } from "./past/requests.js";
 import { PastView } from "./past/view.js";
@@ -123,6 +123,7 @@ addEventListener("hashchange", route);
 addEventListener("beforeunload", (event) => {
   if (settings.hasUnstoredDraft) event.preventDefault();
 });
+servers.addEventListener("wait", () => showWaiting(servers.isWaiting));
 login.addEventListener("switch", restart);
 login.addEventListener("suspend", suspend);
 login.addEventListener("resume", resume);

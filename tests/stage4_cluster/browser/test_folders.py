@@ -277,11 +277,11 @@ def choose_folder(page: Page, directory: Path) -> dict[str, str]:
 @pytest.mark.slow
 def test_uploads_a_folder_and_tries_failed_files_again(cluster: ProcessCluster, visit: Visit, tmp_path: Path) -> None:
     page = visit("#/files/up/", expected=("507",))
-    page.route("**/*%2F7%2520.txt", lambda route: route.fulfill(status=507), times=1)
+    page.route("**/*%2F7%2520.txt", lambda route: route.fulfill(status=507, json={"detail": "no space"}), times=1)
     files = choose_folder(page, tmp_path)
     uploads = page.get_by_role("region", name="Uploads")
     expect(uploads.get_by_role("status")).to_have_text("Uploaded 30 of 31 files")
-    expect(uploads.get_by_role("listitem")).to_contain_text("up/album/day 1/7%20.txt There is no room")
+    expect(uploads.get_by_role("listitem")).to_contain_text("up/album/day 1/7%20.txt No space.")
     with page.expect_response(lambda response: response.request.method == "PUT"):
         button(uploads, "Try again").click()
     assert tree(cluster, "up/") == files

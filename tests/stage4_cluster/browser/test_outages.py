@@ -51,3 +51,21 @@ def test_every_view_reports_an_outage_until_it_ends(browser):
         banner.get_by_role("link", name="Details").click()
         expect(page.get_by_role("heading", level=1)).to_have_text("The cluster can't be reached")
         assert page.page_errors() == []
+
+
+def test_a_save_without_a_majority_says_that_it_waits(browser):
+    with testing.cluster(3) as cluster, browser.new_page() as page, Client(cluster.servers) as client:
+        client.write("notes/today", "old")
+        page.goto(f"{cluster.url()}/#/file/notes/today?edit")
+        page.get_by_label("Text").fill("new")
+        cluster.kill(2, 3)
+        page.keyboard.press("Control+s")
+        expect(page.get_by_text("Waiting for the servers").or_(page.get_by_text("Not saved yet"))).to_be_visible()
+
+        cluster.restart(2, 3)
+        expect(page.get_by_role("status", name="State of the cluster")).not_to_be_visible()
+        page.keyboard.press("Control+s")
+        expect(page.get_by_role("button", name="Done")).to_be_enabled()
+        for text in ("Waiting for the servers", "Not saved yet"):
+            expect(page.get_by_text(text)).to_have_count(0)
+        assert client.read("notes/today").text == "new"

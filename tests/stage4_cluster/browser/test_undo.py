@@ -247,7 +247,7 @@ def test_filtered_changes_are_undone_as_previewed(page: Page, client: Client, se
             script.write(name, "bad")
         client.write("team/corrected", "better")
         dialog = preview(page, User="script", Folder="team")
-        effects = ["back 1 fileteam/deleted", "versionteam/replaced", "createdteam/created", "copyteam/corrected"]
+        effects = ["back 1 fileteam/deleted", "versionteam/replaced", "createdteam/created", "team/corrected: it was"]
         expect(dialog.get_by_role("listitem")).to_contain_text(effects)
         expect(dialog).not_to_contain_text("final")
         expect(page.get_by_text("4 changes, newest first")).to_be_visible()
@@ -277,7 +277,8 @@ def test_half_an_undo_spares_the_copies_of_lost_files(page: Page, client: Client
             mover.delete(f"moved/old/{number}")
     wait_until_forgotten(page, "moved/")
     dialog = preview(page, User="mover", Folder="moved/")
-    expect(dialog).to_contain_text("Skips 6 files, to preserve a later change or an only copy")
+    expect(dialog).to_contain_text("Skips 6 files")
+    expect(dialog).to_contain_text("moved/new/0: it may be the only copy")
     dialog.get_by_role("button", name="Undo").click()
     expect(notices(page)).to_contain_text("Skipped moved/new/0")
     assert len(client.list("moved/new/")) == 6

@@ -21,6 +21,11 @@ export function describeUsage({ files, bytes, is_complete: isComplete }) {
   return `${over}${plural(files, "file")} (${over}${size(bytes)})`;
 }
 
+/** "Unfinished uploads use 5.0 MB.", or nothing if there are none. */
+export function describeUploads({ upload_bytes: bytes }) {
+  return bytes > 0 ? `Unfinished uploads use ${size(bytes)}.` : "";
+}
+
 /** Return the caption of the button for `changePublicAccess`, or null if it has nothing to offer. */
 export function publicAccessAction({ policy, public: extent }) {
   if (policy === null) return null;
@@ -81,6 +86,7 @@ export async function changeQuota(page, bucket, { quota, versioned }) {
     content: [
       element("p", {}, "Writes that would exceed the quota are refused. Deleting always works."),
       versioned ? element("p", {}, "Kept versions count too, so deleting a file frees no space while it is kept.") : "",
+      element("p", {}, "Unfinished S3 uploads count until they are completed or aborted, or expire."),
       element("label", { for: amount.id }, "Maximum size"),
       element("div", { class: "together" }, amount, unit),
     ],
@@ -104,7 +110,7 @@ function asTyped(bytes) {
 async function confirmQuota(page, bucket, bytesMax) {
   const used = await chargedBytes(page, bucket);
   if (used <= bytesMax) return true;
-  const effect = `The bucket already uses ${size(used)}, counting kept versions. No file is deleted, but uploads will fail.`;
+  const effect = `The bucket already uses ${size(used)}, counting kept versions and unfinished uploads. No file is deleted, but writes will fail.`;
   return confirmDanger("Set a quota below the bucket's size?", "Set the quota", [effect]);
 }
 
@@ -114,7 +120,7 @@ async function chargedBytes({ buckets, kept }, bucket) {
   if (quota?.prefix === bucket) return quota.bytes;
   const [usage, { rules }] = await Promise.all([buckets.usage(bucket), kept.rules(bucket)]);
   const ownRules = rules.filter(({ prefix }) => prefix.startsWith(bucket));
-  return ownRules.reduce((sum, rule) => sum + rule.kept_bytes, usage.bytes);
+  return ownRules.reduce((sum, rule) => sum + rule.kept_bytes, usage.bytes + usage.upload_bytes);
 }
 
 export async function changeExpiry(page, bucket, details) {

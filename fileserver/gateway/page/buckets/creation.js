@@ -7,6 +7,7 @@ import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
 import { describeRule, loadRules, whyTooManyDays } from "../past/rule.js";
+import { describeQuota } from "./descriptions.js";
 import { whyInvalidBucketName } from "./requests.js";
 
 const NAME_RULE = "Use 3 to 63 lower-case letters, digits, hyphens and dots.";
@@ -31,15 +32,17 @@ export async function createBucket(page) {
     days,
     element("p", { class: "hint" }, COST),
   );
-  const protection = element("p", { class: "note warn", role: "status", hidden: true });
+  const inherited = element("p", { class: "note warn", role: "status", hidden: true });
+  const listing = page.buckets.list().catch(() => null);
   field.addEventListener("input", async () => {
     const typed = bucket();
     const rules = await rulesOfName(page, typed);
+    const listed = await listing;
     if (typed !== bucket()) return;
     // For an admin of only some files, the right to set versioning depends on the name.
     versioning.hidden = !(page.rights.isAdmin || rules.isAdmin);
-    protection.textContent = describeProtectedName(rules);
-    protection.hidden = protection.textContent === "";
+    inherited.textContent = describeInherited(typed, rules, listed);
+    inherited.hidden = inherited.textContent === "";
   });
   const check = () => {
     const why = whyInvalidBucketName(name());
@@ -52,16 +55,15 @@ export async function createBucket(page) {
       element("label", { for: field.id }, "Name"),
       field,
       element("p", { class: "hint" }, NAME_RULE),
-      protection,
+      inherited,
       versioning,
     ],
     buttons: [{ name: "create", text: "Create", kind: "main" }],
     check,
     run: async () => {
       await page.buckets.create(bucket());
-      const notes = [
-        describeProtectedName(await rulesOfName(page, bucket())), // A quick Enter closes the dialog before it says so.
-      ];
+      // A quick Enter closes the dialog before it has said this.
+      const notes = [describeInherited(bucket(), await rulesOfName(page, bucket()), await listing)];
       let isProblem = false;
       try {
         if (isVersioned.checked) notes.push(await turnOnVersioning(page, bucket(), numberIn(days)));
@@ -78,6 +80,14 @@ export async function createBucket(page) {
 /** Return what `loadRules` finds for a name, or nothing if the user can't use it. The creation reports any problem. */
 async function rulesOfName(page, bucket) {
   return page.rights.mayChange(bucket) ? loadRules(page, bucket).catch(() => ({})) : {};
+}
+
+/** Say which protection and which quota a new bucket gets through its name; "" if there are none. */
+function describeInherited(bucket, rules, listed) {
+  const matching = listed?.settings.filter(({ prefix }) => bucket.startsWith(prefix)) ?? [];
+  const closest = matching.sort((one, other) => one.prefix.length - other.prefix.length).at(-1);
+  const quota = closest?.quota ? `A quota applies to this name: ${describeQuota(closest, bucket)}` : "";
+  return `${describeProtectedName(rules)} ${quota}`.trim();
 }
 
 /** Protection belongs to a name, and no admin can lift it. Return "" if there is none. */

@@ -7,7 +7,7 @@ import { shownPath } from "../files/paths.js";
 import { confirmDeletion, netKeeps, pathField, someOf } from "../files/questions.js";
 import { ask, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
-import { plural, size } from "../parts/format.js";
+import { exactTime, plural, size } from "../parts/format.js";
 import { activeNet, safetyOfRemoving } from "../past/safety.js";
 import { notifyUndone, undoAction } from "../past/undo.js";
 import { nameOf } from "./requests.js";
@@ -25,6 +25,7 @@ export async function deleteBucket(page, bucket) {
     throw new Error(`Only an admin can delete ${name}, because it has settings.`);
   }
   const entries = await files.list(bucket, { isRecursive: true });
+  await refuseIfProtected(page, bucket, details, entries);
   const remains = [element("p", { class: "hint" }, WHAT_REMAINS), ...(await warningsAboutUsers(page, bucket, details))];
   const isEmpty = entries.every((entry) => isMarker(entry, bucket));
   const title = `Delete the bucket ${name}?`;
@@ -34,7 +35,6 @@ export async function deleteBucket(page, bucket) {
   const isDeleted = isEmpty && (await buckets.remove(bucket));
   let undo = null;
   if (!isDeleted) {
-    refuseIfProtected(bucket, details, entries);
     // Emptying a versioned bucket purges it, and that includes the safety net.
     const isFinal = details.has_rules || (await safetyOfRemoving(page, entries)).final.length > 0;
     const notes = details.has_rules ? remains : [inNet, ...remains];
@@ -75,23 +75,40 @@ function isMarker({ path, size: bytes }, bucket) {
 }
 
 /** Deleting the files would succeed, but the bucket would stay with their versions. */
-function refuseIfProtected(bucket, { locked_days: days }, entries) {
-  const name = shownPath(nameOf(bucket));
-  const isProtected = (entry) => !isMarker(entry, bucket) && protectionBadges(entry.fate).length > 0;
-  const paths = entries.filter(isProtected).map(({ path }) => path);
-  if (!days && paths.length === 0) return;
-  const why = days
-    ? `its versions are protected for ${plural(days, "day")} after they are replaced or deleted`
-    : `it has protected files: ${someOf(paths)}`;
-  const advice = days ? " Delete its files, and try again when their protection has ended." : "";
-  throw new Error(`${name} can't be deleted yet, because ${why}. Nothing was changed.${advice}`);
+async function refuseIfProtected({ kept }, bucket, { locked_days: days, has_rules: hasRules }, entries) {
+  const refusal = (why, advice) =>
+    new Error(`${shownPath(nameOf(bucket))} can't be deleted yet, because ${why}. Nothing was changed. ${advice}`);
+  const files = entries.filter((entry) => !isMarker(entry, bucket));
+  if (days && files.length > 0) {
+    const period = plural(days, "day");
+    const why = `its versions are protected for ${period} after they are replaced or deleted`;
+    throw refusal(why, `Delete its files, and try again ${period} later.`);
+  }
+  const deleted = [];
+  if (hasRules) for await (const part of kept.deleted(bucket, { withMoved: true })) deleted.push(...part);
+  const guarded = [...files, ...deleted].filter((entry) => !isMarker(entry, bucket) && protectionBadges(entry.fate).length > 0);
+  if (guarded.length === 0) return;
+  const what = files.includes(guarded[0]) ? "protected files" : "protected versions of deleted files";
+  throw refusal(`it has ${what}: ${someOf(guarded.map(({ path }) => path))}`, describeEnd(guarded.map(({ fate }) => fate)));
+}
+
+/** Say when the protection of all of some versions ends. */
+function describeEnd(fates) {
+  const endMs = fates.reduce((latest, { protectedUntilMs }) => Math.max(latest, protectedUntilMs ?? 0), 0);
+  if (endMs === Infinity) return "The protection has no end.";
+  const sentences = [
+    endMs > 0 && `The protection ends on ${exactTime(endMs)}.`,
+    fates.some(({ hasLegalHold }) => hasLegalHold) && "An admin has to release the legal holds through S3.",
+  ];
+  return sentences.filter(Boolean).join(" ");
 }
 
 /** Return a bucket's current entries. Refuse if it has gained files or rules since the user was asked. */
-async function listIfUnchanged({ buckets, files }, bucket, oldDetails, oldEntries) {
+async function listIfUnchanged(page, bucket, oldDetails, oldEntries) {
+  const { buckets, files } = page;
   const details = await buckets.details(bucket);
   const entries = await files.list(bucket, { isRecursive: true });
-  refuseIfProtected(bucket, details, entries);
+  await refuseIfProtected(page, bucket, details, entries);
   const oldVersions = new Map(oldEntries.map(({ path, version }) => [path, version]));
   const written = entries.filter(({ path, version }) => oldVersions.get(path) !== version).map(({ path }) => path);
   if (written.length > 0) {

@@ -37,7 +37,7 @@ export function describeQuota({ quota }, bucket) {
   ];
   const scope = quota.prefix === "" ? "all files" : `all paths that start with ${shownPath(quota.prefix)}`;
   const shared = quota.prefix === bucket ? "" : ` This quota covers ${scope}.`;
-  return `${uses.filter(Boolean).join(" and ")} used, counting kept versions.${shared}`;
+  return `${uses.filter(Boolean).join(" and ")} used, counting kept versions and unfinished uploads.${shared}`;
 }
 
 export function describeExpiry({ lifecycle: { is_custom: isCustom, rules } }) {

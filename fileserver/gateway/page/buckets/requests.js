@@ -58,7 +58,7 @@ export class Buckets {
     return (await this.#servers.request(targetOf(bucket), { as: "json", signal })).body;
   }
 
-  /** Return a bucket's `files`, `bytes` and the `due_files` that would expire by midnight, if it `is_complete`. */
+  /** Return a bucket's `files`, `bytes`, `upload_bytes` and the `due_files` that would expire by midnight, if it `is_complete`. */
   async usage(bucket, { days = null, signal = null } = {}) {
     return (await this.#servers.request(targetOf(bucket, { usage: true, days }), { as: "json", signal })).body;
   }

@@ -10,7 +10,7 @@ import { icon, labelledButton } from "../parts/icons.js";
 import { changeRule, describeRule, loadRules } from "../past/rule.js";
 import { UserList } from "../users/list.js";
 import { clientSettings } from "../users/secrets.js";
-import { changeExpiry, changePublicAccess, changeQuota, describeUsage, publicAccessAction } from "./changes.js";
+import { changeExpiry, changePublicAccess, changeQuota, describeUploads, describeUsage, publicAccessAction } from "./changes.js";
 import { connectApplication } from "./connection.js";
 import { deleteBucket } from "./deletion.js";
 import {
@@ -156,7 +156,8 @@ export class BucketView {
       const s3 = await users.s3Settings(signal);
       fill(this.#connection, clientSettings({ ...s3, bucket: nameOf(bucket) }));
     }
-    setText(this.#usage, sentence(describeUsage(await buckets.usage(bucket, { signal }))).slice(0, -1));
+    const usage = await buckets.usage(bucket, { signal });
+    setText(this.#usage, `${sentence(describeUsage(usage))} ${describeUploads(usage)}`.replace(/\. ?$/, ""));
   }
 
   #showSettings(details, rules) {

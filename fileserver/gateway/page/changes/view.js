@@ -3,12 +3,12 @@
 import { fileAddress } from "../addresses.js";
 import { DeletedBuckets } from "../buckets/deleted.js";
 import { verbFor } from "../file/versions.js";
-import { shownPath } from "../files/paths.js";
+import { baseName, parentOf, shownPath } from "../files/paths.js";
 import { nameParts } from "../files/rows.js";
 import { isOutage } from "../health.js";
 import { ask, attempt } from "../parts/dialogs.js";
 import { element, setText } from "../parts/elements.js";
-import { ago, exactTime, plural, size } from "../parts/format.js";
+import { ago, dateWithSeconds, exactTime, plural, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
 import { mayUndo, undoChange, undoPeriod } from "../past/undo.js";
@@ -184,9 +184,12 @@ function makeRow(page, change, deletedBuckets) {
   const onclick = () => undoChange(page, change);
   const undo = element("button", { "aria-label": `Undo version ${version}`, onclick }, "Undo");
   // The filter takes these times, so none may come from the browser's clock.
-  const when = date ? element("time", { datetime: date, title: exactTime(atMs) }, withoutThisYear(exactTime(atMs))) : ago(atMs);
+  const when = date ? element("time", { datetime: date, title: exactTime(atMs) }, dateWithSeconds(atMs)) : ago(atMs);
   const who = client ?? "Somebody";
-  const name = rename ? describeRename(rename) : shownPath(path);
+  // On a phone, each half can get a line of its own.
+  const [first, second] = rename ? describeRename(rename) : [parentOf(path), baseName(path)].map(shownPath);
+  const name = first + second;
+  const half = (text) => element("span", { class: "half" }, nameParts(text));
   const row = element(
     "div",
     { role: "row", class: `row ${rename ? "rename" : what}` },
@@ -203,7 +206,8 @@ function makeRow(page, change, deletedBuckets) {
       element(
         "a",
         { tabindex: "-1", class: "name", href: fileAddress(path, "history"), title: name, "aria-label": name },
-        nameParts(name),
+        rename ? half(first) : element("span", { class: "head in" }, first),
+        half(second),
       ),
     ),
     element("div", { role: "gridcell", class: "size" }, what === "write" || what === "append" ? size(bytes) : ""),
@@ -217,10 +221,6 @@ function makeRow(page, change, deletedBuckets) {
   return { row, update };
 }
 
-function withoutThisYear(time) {
-  return time.replace(` ${new Date().getFullYear()},`, ",");
-}
-
 function describeRename({ from, to }) {
-  return `${from === null ? "a file elsewhere" : shownPath(from)} to ${to === null ? "somewhere else" : shownPath(to)}`;
+  return [`${from === null ? "a file elsewhere" : shownPath(from)} to `, to === null ? "somewhere else" : shownPath(to)];
 }

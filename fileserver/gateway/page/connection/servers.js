@@ -2,7 +2,7 @@
  * Sends requests to one server of the cluster, and goes on with another one when that fails.
  *
  * Events: `change` when `state` or `currentId` may have changed. `edit` shortly after the last of the user's own changes.
- * `denied` when a request got 403.
+ * `denied` when a request got 403. `wait` when `isWaiting` may have changed.
  */
 
 import { sentence } from "../parts/format.js";
@@ -12,17 +12,18 @@ const PROBE_TIMEOUT_MS = 3000;
 const ID_END_DIGITS = 8;
 const SEARCH_AGAIN_MS = 1000;
 const EDIT_PAUSE_MS = 300;
+const SLOW_MS = 2000;
 const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
 /** After these, a change may have been applied. 502 comes from a proxy. */
 const UNKNOWN_OUTCOMES = [502, 504];
 const TEMPORARY = [503, ...UNKNOWN_OUTCOMES];
 const ROUTES_WITH_KEYS = /^(files|revert|transaction|undo|versions)\b/;
-const KEY_REFUSAL = "Idempotency-Key can't be honoured";
 
-/** No server can be reached. */
+/** No server can be reached. The request may have arrived before that. */
 export class Unreachable extends Error {
   isTemporary = true;
+  isInDoubt = true;
 
   constructor() {
     super("No server can be reached. Try again when the page has reconnected.");
@@ -59,6 +60,8 @@ export class Servers extends EventTarget {
   #clusterId = null;
   #login;
   #editTimer = null;
+  /** The requests of the changes that are taking long. */
+  #slow = new Set();
 
   /** @param {Login} login signs the user in when a server asks for it */
   constructor(login) {
@@ -69,6 +72,11 @@ export class Servers extends EventTarget {
   /** The id of the server that the page talks to; null until `learn` was called. */
   get currentId() {
     return this.#current.id;
+  }
+
+  /** Whether one of the user's changes has been unanswered for a while. In an outage, that can last a minute. */
+  get isWaiting() {
+    return this.#slow.size > 0;
   }
 
   /** Return the URL of a path on the current server. */
@@ -96,23 +104,10 @@ export class Servers extends EventTarget {
     };
   }
 
-  /** Return the header that makes a change of files safe to repeat; null for other requests. */
-  newKey(path, method = "GET") {
-    const changesFiles = isChange(method) && ROUTES_WITH_KEYS.test(path) && !path.includes("&dry_run=true");
-    if (!changesFiles) return null;
-    // `crypto.randomUUID` is missing on pages without HTTPS.
-    return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
-  }
-
   /** Take note that the user has changed something. A series of changes causes one event. */
-  noteEdit() {
+  #noteEdit() {
     clearTimeout(this.#editTimer);
     this.#editTimer = setTimeout(() => this.dispatchEvent(new Event("edit")), EDIT_PAUSE_MS);
-  }
-
-  /** Ask the user to sign in; return whether they have. */
-  signIn() {
-    return this.#login.signIn(this);
   }
 
   /**
@@ -139,33 +134,47 @@ export class Servers extends EventTarget {
    * Changes of users and buckets have no key. Their response `isInDoubt` if an earlier attempt may have been applied.
    *
    * @param {object} options as for `fetch`; `as` is `json`, `text`, `arrayBuffer` or `blob`, and `accept` lists errors
-   *   that the caller handles. Unless `maySignIn` is false, a 401 asks the user to sign in.
+   *   that the caller handles. Unless `maySignIn` is false, a 401 asks the user to sign in. `send` replaces `fetch`,
+   *   for a caller that shows the progress itself.
    * @throws {Unreachable} no server answers
    * @throws {Refused} the status is an error and not in `accept`
    * @throws {DOMException} `signal` was aborted
    */
-  async request(path, { as = "text", accept = [], signal = null, maySignIn = true, ...options } = {}) {
-    let key = this.newKey(path, options.method);
+  async request(path, options = {}) {
+    const request = this.#request(path, options);
+    if (!isChange(options.method) || path === "session" || options.send) return request;
+    const timer = setTimeout(() => {
+      this.#slow.add(request);
+      this.dispatchEvent(new Event("wait"));
+    }, SLOW_MS);
+    return request.finally(() => {
+      clearTimeout(timer);
+      if (this.#slow.delete(request)) this.dispatchEvent(new Event("wait"));
+    });
+  }
+
+  async #request(path, { as = "text", accept = [], signal = null, maySignIn = true, send = fetch, ...options }) {
+    let key = newKey(path, options.method);
     let attemptsInDoubt = 0;
     for (let tries = 1; ; tries += 1) {
       const { revision } = this.#login;
-      const response = await this.onAnyServer(async (base, givenUp) => {
+      const response = await this.#onAnyServer(async (base, givenUp) => {
         const either = signal ? AbortSignal.any([givenUp, signal]) : givenUp;
         // Chromium would join the parts of a file that it has stored with those of the next version.
         const headers = { ...this.headers(base, options.method), ...key, ...options.headers };
         const request = { ...options, headers, cache: "no-store", credentials: "include", signal: either };
         attemptsInDoubt += 1;
-        const answer = await fetch(new URL(path, base), request);
+        const answer = await send(new URL(path, base), request);
         const { ok, status } = answer;
         return { ok, status, headers: answer.headers, body: await (ok ? answer[as]() : answer.text()) };
       }, signal);
       if (!UNKNOWN_OUTCOMES.includes(response.status)) attemptsInDoubt -= 1;
       const isInDoubt = attemptsInDoubt > 0;
-      if (key !== null && response.status === 400 && response.body.includes(KEY_REFUSAL)) {
+      if (key !== null && response.status === 400 && problemIn(response.body).code === "unsupported_key") {
         key = null; // A revert or an undo in several transactions can't have one.
         continue;
       }
-      if ((response.ok || isInDoubt) && isChange(options.method) && path !== "session") this.noteEdit();
+      if ((response.ok || isInDoubt) && isChange(options.method) && path !== "session") this.#noteEdit();
       if (response.status === 403 && path !== "rights") this.dispatchEvent(new Event("denied"));
       if (response.ok || accept.includes(response.status)) return { ...response, isInDoubt };
       if (response.status === 401 && maySignIn && (await this.#login.recover(this, revision))) continue;
@@ -185,7 +194,7 @@ export class Servers extends EventTarget {
    *
    * @throws {Unreachable} no server answers
    */
-  async onAnyServer(attempt, signal = null) {
+  async #onAnyServer(attempt, signal = null) {
     for (let tries = 0; tries <= this.#all.length; tries += 1) {
       const givenUp = this.#givenUp;
       try {
@@ -229,6 +238,14 @@ export class Servers extends EventTarget {
     this.state = state;
     this.dispatchEvent(new Event("change"));
   }
+}
+
+/** Return the header that makes a change of files safe to repeat; null for other requests. */
+function newKey(path, method) {
+  const changesFiles = isChange(method) && ROUTES_WITH_KEYS.test(path) && !path.includes("&dry_run=true");
+  if (!changesFiles) return null;
+  // `crypto.randomUUID` is missing on pages without HTTPS.
+  return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
 }
 
 function isChange(method = "GET") {

@@ -6,6 +6,7 @@ import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, size } from "../parts/format.js";
 import { imageType, mediaType, textOf } from "./kinds.js";
+import { normalized } from "./line_endings.js";
 import { mediaView, stopPlayers } from "./media.js";
 import { picture } from "./picture.js";
 
@@ -65,6 +66,9 @@ export class Content {
     const isWhole = bytes.length === total;
     const text = textOf(bytes, isWhole);
     this.close();
+    // The servers may have applied a save without confirming it.
+    const isDraftSaved = isWhole && text !== null && this.#page.settings.draft(this.#path)?.text === normalized(text);
+    if (isDraftSaved) this.#page.settings.dropDraft(this.#path);
     fill(
       this.element,
       this.#draftNote(),

@@ -46,16 +46,22 @@ export class Editor {
   #isOutdated = false;
   /** The `{text, version}` that this editor last loaded or stored as a draft. Any other draft is another tab's. */
   #draft = null;
+  /** The `{bytes, stored}` of the last save that failed. The servers may still apply it. */
+  #unconfirmed = null;
+  /** The file that `show` was given last. */
+  #latest = null;
   #closed = new AbortController();
   #field;
   #note = element("div", { role: "status" });
   #format = element("span", { class: "hint" });
   #finality = element("p", { class: "hint finality", hidden: true }, "Versioning is off, so saving may be final.");
+  #progress = element("span", { class: "hint", hidden: true }, "Saving…");
   #leave = element("button", { onclick: () => this.#discard() }, "Done");
   #buttons = element(
     "div",
     { class: "buttons" },
     this.#format,
+    this.#progress,
     element("span", { class: "hint keys-hint" }, "Ctrl S saves · Esc closes"),
     this.#leave,
     element("button", { class: "main", onclick: () => this.#save({ closes: true }) }, icon("check"), "Save"),
@@ -86,9 +92,10 @@ export class Editor {
   /** Begin with a file, or take notice that it has changed. Null: there is no such file. */
   async show(file) {
     const version = file?.version ?? null;
+    this.#latest = file;
     if (this.#version === undefined) {
       await this.#begin(file);
-    } else if (version !== this.#version && !this.#isSaving) {
+    } else if (version !== this.#version && !this.#isSaving && !this.#confirmLateSave()) {
       // The user is about to replace what is selected, and the same positions would cover other text in a new version.
       const isEditing = this.#isChanged() || this.#field.hasSelection;
       if (isEditing || file === null) this.#warn(version);
@@ -113,7 +120,10 @@ export class Editor {
     if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
     this.#showState();
     this.#jumpToConflict();
-    if (draft !== null && draft.version !== this.#version) await this.#resumeOutdated(draft, file);
+    if (draft === null || draft.version === this.#version) return;
+    // A draft that equals the file comes from a save that the servers have applied without confirming it.
+    if (file !== null && !this.#isChanged()) this.#dropDraft();
+    else await this.#resumeOutdated(draft, file);
   }
 
   /** Return whether a rule or the safety net is known to keep the version that a save replaces. */
@@ -194,6 +204,8 @@ export class Editor {
   #showState() {
     setText(this.#leave, this.#isChanged() ? "Discard" : "Done");
     this.#leave.disabled = this.#isSaving;
+    this.#progress.hidden = !this.#isSaving;
+    this.#format.hidden = this.#isSaving;
   }
 
   #keep() {
@@ -295,8 +307,8 @@ export class Editor {
     const isUnchanged = present !== null && this.#original !== null && areEqual(present.bytes, encode(this.#original, this.#encoding));
     if (isUnchanged) {
       await files.write(to, bytes, present.version);
-      notify(`Saved ${shownPath(to)}`);
-    } else notify(`Not saved yet, because ${shownPath(to)} has also been changed`, { isProblem: true });
+      notify(`Saved ${shownPath(to)}`, { subject: to });
+    } else notify(`Not saved yet, because ${shownPath(to)} has also been changed`, { isProblem: true, subject: to });
     const isDone = isUnchanged && this.#field.value === normalized(decode(bytes).text);
     // The editor keeps its text when it closes, which is only after the address has changed.
     const moveDraft = () => (isDone ? settings.dropDraft(this.#path) : settings.moveDraft(this.#path, to));
@@ -357,28 +369,47 @@ export class Editor {
         await this.#writeRenamed(rename.to, bytes);
         return false;
       }
-      const wasGone = this.#isGone;
-      const version = await this.#page.files.write(this.#path, bytes, this.#version);
-      this.#setBase(stored, version);
-      this.#hadConflicts = firstConflict(text) !== null;
-      this.#keep();
-      fill(this.#note);
-      const notice = `Saved ${shownPath(this.#path)}`;
-      if (wasGone) notifyBack(this.#page, this.#path, notice, { isBackPermanent: true });
-      else notify(notice);
-      this.#onsave(version, bytes);
+      this.#unconfirmed = { bytes, stored };
+      this.#noteSaved(await this.#page.files.write(this.#path, bytes, this.#version));
       return true;
     } catch (error) {
+      if (this.#confirmLateSave()) return true;
       if (error instanceof Conflict && error.version !== null) await this.#compare(error.version);
       else if (error instanceof Conflict) this.#warn(null);
-      else this.#showFailure(`Not saved yet. ${error.message} Your text stays here.`);
+      else this.#showFailure(error);
       return false;
     }
   }
 
-  /** Show why a save failed, until the next one succeeds. */
-  #showFailure(text) {
-    if (this.#closed.signal.aborted) notify(text, { isProblem: true });
+  /** Go on from the version that the `#unconfirmed` text has got. */
+  #noteSaved(version) {
+    const { bytes, stored } = this.#unconfirmed;
+    const wasGone = this.#isGone;
+    this.#unconfirmed = null;
+    this.#setBase(stored, version);
+    this.#hadConflicts = firstConflict(this.#base) !== null;
+    this.#keep();
+    this.#showState();
+    fill(this.#note);
+    const notice = `Saved ${shownPath(this.#path)}`;
+    notify(notice, { subject: this.#path });
+    if (wasGone) notifyBack(this.#page, this.#path, notice, { isBackPermanent: true });
+    this.#onsave(version, bytes);
+  }
+
+  /** If a newer version has the text of a save that seemed to fail, report that save. Return whether it has. */
+  #confirmLateSave() {
+    const [sent, file] = [this.#unconfirmed, this.#latest];
+    const isApplied = sent !== null && file !== null && file.version > this.#version && areEqual(sent.bytes, file.bytes);
+    if (isApplied) this.#noteSaved(file.version);
+    return isApplied;
+  }
+
+  /** Show why a save failed, until the text is saved. */
+  #showFailure(error) {
+    const state = error.isInDoubt ? "Not saved yet, or not confirmed." : "Not saved yet.";
+    const text = `${state} ${error.message} Your text stays here.`;
+    if (this.#closed.signal.aborted) notify(text, { isProblem: true, subject: this.#path });
     else fill(this.#note, element("p", { class: "note warn", role: "alert" }, icon("alert"), text));
   }
 

@@ -5,10 +5,10 @@ import { isSafeInUrl } from "../files/paths.js";
 
 /** Return the URL of a file that the user has just read, or null if it isn't public. */
 export async function publicUrl(page, path, signal = null) {
-  const { servers, settings, users } = page;
+  const { servers, users } = page;
   if (!isSafeInUrl(path) || !(await isPublic(page, path, signal))) return null;
   const encoded = path.split("/").map(encodeURIComponent).join("/");
-  const endpoint = path.includes("/") && (settings.linkEndpoint || (await users.s3Settings(signal)).endpoint);
+  const endpoint = path.includes("/") && (await users.s3Settings(signal)).endpoint;
   return endpoint ? `${endpoint.replace(/\/$/, "")}/${encoded}` : servers.url(`files/${encoded}`).href;
 }
 

@@ -6,7 +6,7 @@ import { SHOWN_BYTES_MAX } from "../files/requests.js";
 import { badgeList, showBadges } from "../parts/badges.js";
 import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
-import { ago, date, exactTime, size } from "../parts/format.js";
+import { ago, date, dateWithSeconds, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { mayUndo, undoChange } from "../past/undo.js";
 import { comparison } from "./comparison.js";
@@ -157,8 +157,8 @@ export class Versions {
   #comparisonChooser(change, predecessor) {
     const others = this.#listed.filter((each) => each !== change && each !== predecessor && hasContent(each));
     if (others.length === 0) return null;
-    const option = ({ version, atMs }) => {
-      const text = `version ${version}${atMs === null ? "" : ` (${date(atMs)})`}`;
+    const option = ({ version, atMs, client }) => {
+      const text = `version ${version}${client ? ` by ${client}` : ""}${atMs === null ? "" : ` (${dateWithSeconds(atMs)})`}`;
       return element("option", { value: version, selected: version === this.#other }, text);
     };
     const onchange = async ({ target }) => {
@@ -184,7 +184,10 @@ export class Versions {
     const isPresent = this.#file?.version === version;
     const canRestore = after !== null && !after.gone && !isPresent && this.#page.rights.mayChange(this.#path);
     const subject = { ...change, path: this.#path };
-    const canUndo = change.atMs !== null && mayUndo(this.#page, subject);
+    // A deletion always has an earlier version, whereas the oldest write may have created the file.
+    const needsEarlier = predecessor === undefined ? !hasContent(change) : hasContent(predecessor);
+    const isEarlierLost = needsEarlier && previous === predecessor && !before?.bytes;
+    const canUndo = change.atMs !== null && !isEarlierLost && mayUndo(this.#page, subject);
     const when = change.atMs === null ? "Written before the history begins" : exactTime(change.atMs);
     fill(
       this.#detail,
@@ -216,10 +219,12 @@ export class Versions {
   }
 
   #difference(before, after, previous, change) {
-    if (after?.gone) return element("p", { class: "hint" }, "The content of this version is no longer kept.");
+    if (hasContent(change) && !after?.bytes) return element("p", { class: "hint" }, "The content of this version is no longer kept.");
     if (after === null && change.rename) return element("p", { class: "hint" }, "The file has moved to another path.");
-    if (after === null)
-      return element("p", { class: "hint" }, "The file was removed. Choose an earlier version to revert to.");
+    if (after === null) {
+      const advice = before?.bytes ? "Choose an earlier version to revert to." : "Its last content is no longer kept.";
+      return element("p", { class: "hint" }, `The file was removed. ${advice}`);
+    }
     if (after.bytes.length < after.size)
       return element("p", { class: "hint" }, `Too large to show: ${size(after.size)}`);
     const image = imageType(this.#path, after.bytes);
@@ -230,13 +235,18 @@ export class Versions {
     if (old !== null && previous.version > change.version) {
       return comparison(text, old, `Before: version ${change.version}`, `After: version ${previous.version}`);
     }
-    return comparison(
-      old ?? "",
-      text,
-      old === null ? "Nothing before, or no longer kept" : `Before: version ${previous.version}`,
-      `After: version ${change.version}`,
-    );
+    const oldTitle = old === null ? whyNoText(previous, before) : `Before: version ${previous.version}`;
+    return comparison(old ?? "", text, oldTitle, `After: version ${change.version}`);
   }
+}
+
+/** Say why there is no text of a change to compare with, given what was read of it. */
+function whyNoText(change, file) {
+  if (change === undefined) return "No earlier version is known";
+  if (!hasContent(change)) return "Before: no such file";
+  if (!file?.bytes) return `Version ${change.version} is no longer kept`;
+  const why = file.bytes.length < file.size ? "too large to compare" : "binary data";
+  return `Version ${change.version} is ${why} (${size(file.size)})`;
 }
 
 function hasContent({ what }) {

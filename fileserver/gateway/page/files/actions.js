@@ -2,6 +2,7 @@
 
 import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
 import { refuseInvalidBuckets } from "../buckets/requests.js";
+import { findRename } from "../changes/requests.js";
 import { notifyBack } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
@@ -77,6 +78,7 @@ export async function deleteFile(page, { path, version, size }) {
     const hadExpiry = (await files.info(path))?.expiresAtMs !== null;
     const removal = await files.remove([{ path, version }]);
     if (removal.changed.length > 0) throw new Conflict(version);
+    if (removal.missing.length > 0) throw new Error(`Not deleted: ${await whereIs(page, path, version)}.`);
     settings.dropDraft(path);
     if (currentAddress().path === path) location.hash = folderAddress(folderOf(path));
     const periods = canUndo && removal.version !== null ? [periodOf(removal.version, [path])] : [];
@@ -87,4 +89,11 @@ export async function deleteFile(page, { path, version, size }) {
     };
     notify(`Deleted ${name}`, { action: undoAction(page, periods, report) });
   });
+}
+
+/** Say what has become of a version of a file that no longer exists. */
+async function whereIs(page, path, version) {
+  const rename = await findRename(page, path, version).catch(() => null);
+  if (rename === null) return `${shownPath(path)} no longer exists`;
+  return `${rename.client ?? "somebody"} has moved ${shownPath(path)} to ${rename.to === null ? "another path" : shownPath(rename.to)}`;
 }

@@ -34,15 +34,17 @@ export async function deleteEntries(page, entries) {
   if (currentAddress().path === folder && !isBucket(folder)) location.hash = folderAddress(parentOf(folder));
   const canUndo = await attempt(() => isRecorded(page, entries[0].path));
   const expiring = await countExpiring(files, entries).catch(() => Infinity);
-  const { done, changed, periods } = await removeAll(files, all);
+  const { done, changed, missing, periods } = await removeAll(files, all);
   const markers = done.length - countFiles(done);
   const report = (total) => {
     const undone = plural(Math.max(0, total.undone - markers), "file");
     notifyUndone(`Undid the deletion of ${undone}`, { ...total, withoutExpiry: Math.min(total.withoutExpiry, expiring) });
   };
   const action = undoAction(page, canUndo ? periods : [], report);
-  notify(`Deleted ${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`, { action });
+  const what = `${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`;
+  notify(done.length > 0 ? `Deleted ${what}` : "Nothing was deleted", { action });
   complain("Not deleted, because somebody has just changed them", changed);
+  complain("Not deleted, because somebody has just moved or removed them", missing);
   complain(LOCKS_SKIPPED, locks);
 }
 
@@ -62,15 +64,16 @@ async function countExpiring(files, entries) {
   return current.filter(({ expiresAtMs }) => expiresAtMs).length;
 }
 
-/** Delete files in batches up to the first error. Return those that are `done`, the `changed` paths, and `periods`. */
+/** Delete files in batches up to the first error. Return those `done`, `changed` and `missing` paths, and `periods`. */
 export async function removeAll(files, all) {
-  const [done, changed, periods] = [[], [], []];
+  const [done, changed, missing, periods] = [[], [], [], []];
   const pathsOf = (entries) => entries.map(({ path }) => path);
   const remove = async (batch) => {
     try {
       const removal = await files.remove(batch);
       done.push(...removal.deleted);
       changed.push(...pathsOf(removal.changed));
+      missing.push(...pathsOf(removal.missing));
       if (removal.version !== null) periods.push(periodOf(removal.version, pathsOf(removal.deleted)));
     } catch (error) {
       // The batch may be too much work for one transaction, or the user may only be allowed to delete a part of it.
@@ -85,7 +88,7 @@ export async function removeAll(files, all) {
       await remove(all.slice(start, start + DELETED_AT_ONCE));
     }
   });
-  return { done, changed, periods };
+  return { done, changed, missing, periods };
 }
 
 /** Return the files among some entries and below them, each once. */

@@ -1,7 +1,7 @@
 /** Renaming and moving files and folders. Nothing is replaced unless the user agrees. */
 
 import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
-import { refuseInvalidBuckets } from "../buckets/requests.js";
+import { isBucket, refuseInvalidBuckets } from "../buckets/requests.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
@@ -11,11 +11,13 @@ import { complain, notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { confirmLeavingSettings } from "./left_behind.js";
 import { forEach } from "./parallel.js";
 import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath, whyMistyped } from "./paths.js";
-import { askToReplace, pathField } from "./questions.js";
+import { askToReplace, pathField, someOf } from "./questions.js";
 
 const LIST_AFTER_MS = 200;
 const FOLDERS_MAX = 500;
 const JOURNAL_SUFFIXES = ["-wal", "-journal"];
+const BUCKET_MAY_STAY =
+  "This moves the files into a new bucket. If the old bucket has kept versions, a policy or an expiry, it stays until you delete it.";
 
 /** Ask for a new name for a file or folder, and rename it. Return its new path, or null if it kept the old one. */
 export async function rename(page, entry) {
@@ -25,7 +27,7 @@ export async function rename(page, entry) {
   const planned = () => ({ ...entry, to: parentOf(path) + (isFolder ? asFolder(field.value) : field.value) });
   const pressed = await ask({
     title: `Rename ${shownPath(name)}`,
-    content: [element("label", { for: field.id }, "New name"), field],
+    content: [element("label", { for: field.id }, "New name"), field, isBucket(path) ? element("p", { class: "hint" }, BUCKET_MAY_STAY) : ""],
     buttons: [{ name: "rename", text: "Rename", kind: "main" }],
     check: () => {
       if (field.value === "") return "Enter a name.";
@@ -117,10 +119,11 @@ async function filesReplacedBy(files, { path, isFolder, to }) {
 async function execute(page, moves, describe) {
   const losing = await attempt(() => confirmLeavingSettings(page.files, moves));
   if (!losing) return false;
-  const periods = [];
+  /** The period that undoes each move, the oldest first; null if it isn't known. */
+  const periodsByMove = new Map();
   const moveOne = async (each, canReplace) => {
     const version = await page.files.move(each.path, each.to, canReplace, losing.has(each.path));
-    periods.unshift(version === null ? null : periodOf(version, [each.path, each.to]));
+    periodsByMove.set(each, version === null ? null : periodOf(version, [each.path, each.to]));
     follow(page, each);
   };
   const moveGroup = async (group, canReplace) => {
@@ -129,9 +132,11 @@ async function execute(page, moves, describe) {
       for (const each of group) await moveOne(each, canReplace);
       return;
     }
-    const paths = group.flatMap(({ path, to }) => [path, to]);
-    periods.unshift(periodOf(version, paths));
-    for (const each of group) follow(page, each);
+    const period = periodOf(version, group.flatMap(({ path, to }) => [path, to]));
+    for (const each of group) {
+      periodsByMove.set(each, period);
+      follow(page, each);
+    }
   };
   const { done: doneGroups, left } = await forEach(withJournals(moves), "Moved", (group) => moveGroup(group, false));
   const isReplacing = left.length > 0 && (await attempt(() => confirmReplacing(page, left.flat())));
@@ -139,14 +144,31 @@ async function execute(page, moves, describe) {
   const done = doneGroups.flat();
   if (done.length === 0) return false;
   const report = (total) => {
-    const isBack = ({ path, to }) => !total.skipped.some((each) => each.startsWith(to) || each.startsWith(path));
-    const back = total.undone > 0 ? done.filter(isBack) : [];
+    const stuck = [...total.skipped, ...total.unknown];
+    const isWhole = (each) => !stuck.some((path) => isPartOf(each, path));
+    const back = done.filter((each) => total.effective.has(periodsByMove.get(each)) && isWhole(each));
     for (const each of back) follow(page, { ...each, path: each.to, to: each.path });
-    notifyUndone(back.length > 0 ? `Moved ${plural(back.length, "item")} back` : "Moved some files back", total);
+    notifyUndone(back.length > 0 ? `Moved ${plural(back.length, "item")} back` : "Undid a part of the move", total);
   };
+  const periods = [...new Set(periodsByMove.values())].reverse();
   const canUndo = !periods.includes(null) && (await attempt(() => isRecorded(page, periods[0].prefix)));
-  notify(describe(done), { action: undoAction(page, canUndo ? periods : [], report, { areIndependent: true }) });
+  const action = undoAction(page, canUndo ? periods : [], report, { areIndependent: true, hasMoves: true });
+  notify(describe(done) + (await noteOldBuckets(page, done)), { action });
   return true;
+}
+
+/** Return whether a file is the source or the target of a move, or is in one of them. */
+function isPartOf({ path, to, isFolder }, file) {
+  return [path, to].some((each) => (isFolder ? file.startsWith(each) : file === each));
+}
+
+/** Say which buckets are still listed although their files have moved; empty if there are none. */
+async function noteOldBuckets({ buckets }, moves) {
+  const moved = moves.map(({ path }) => path).filter(isBucket);
+  const listed = moved.length > 0 ? await buckets.list().catch(() => null) : null;
+  const staying = moved.filter((bucket) => listed?.buckets.includes(bucket));
+  if (staying.length === 0) return "";
+  return `. The old ${staying.length === 1 ? "bucket stays" : "buckets stay"}, with settings or kept versions: ${someOf(staying)}`;
 }
 
 /** If the page shows a file or folder that has moved, show it at its new path. */

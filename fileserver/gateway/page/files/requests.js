@@ -2,7 +2,7 @@
 
 import { changeOf } from "../changes/requests.js";
 import { fateOf } from "../file/fate.js";
-import { folderOf, isSafeInUrl } from "./paths.js";
+import { folderOf, isSafeInUrl, shownPath } from "./paths.js";
 
 /** The most that is loaded to be shown. Downloads and uploads have no such limit. */
 export const SHOWN_BYTES_MAX = 64 << 20;
@@ -177,10 +177,12 @@ export class Files {
   /**
    * Delete files in one transaction, if they still have the versions of their entries.
    *
-   * @returns the entries that are `deleted`, those that somebody has `changed`, and the transaction's `version` or null
+   * @returns the entries that are `deleted`, those that somebody has `changed`, those that were `missing`, and the
+   *   transaction's `version` or null
    */
   async remove(entries) {
     const changed = [];
+    const missing = [];
     for (let deleted = entries; deleted.length > 0;) {
       const steps = deleted.map(({ path, version }) => ({ do: "delete", path, version }));
       const { ok, body } = await this.#servers.request("transaction", {
@@ -190,14 +192,14 @@ export class Files {
         as: "json",
         accept: [412],
       });
-      if (ok) return { deleted, changed, version: body.version };
+      if (ok) return { deleted, changed, missing, version: body.version };
       const { path, version, detail } = JSON.parse(body);
       const failed = deleted.find((entry) => entry.path === path);
       if (failed === undefined) throw new Error(detail);
-      if (version > 0) changed.push(failed);
+      (version > 0 ? changed : missing).push(failed);
       deleted = deleted.filter((entry) => entry !== failed);
     }
-    return { deleted: [], changed, version: null };
+    return { deleted: [], changed, missing, version: null };
   }
 
   /**
@@ -216,16 +218,12 @@ export class Files {
       // Here, 409 is about a held lock or a split database, which permission to replace files wouldn't resolve.
       throw error.status === 409 ? new Error(error.message) : error;
     });
-    if (answer.ok && witness === undefined) return versionOf(answer);
-    if (answer.ok) {
-      const count = Number(answer.headers.get("File-Count"));
-      return this.#findMove(witness, to + witness.path.slice(from.length), count).catch(() => null);
-    }
-    // A first try may have succeeded although its answer got lost.
-    const [source, target] = await Promise.all([this.exists(from), this.exists(to)]);
-    if (source) throw new Conflict(versionOf(answer));
-    if (!target) throw new Error(`${from} no longer exists.`);
-    return null;
+    // After a lost response, the idempotency key repeats the success. So a refusal means that nothing has moved.
+    if (answer.status === 412 && (await this.exists(from))) throw new Conflict(versionOf(answer));
+    if (!answer.ok) throw new Error(`${shownPath(from)} no longer exists. Somebody has moved or deleted it.`);
+    if (witness === undefined) return versionOf(answer);
+    const count = Number(answer.headers.get("File-Count"));
+    return this.#findMove(witness, to + witness.path.slice(from.length), count).catch(() => null);
   }
 
   /**

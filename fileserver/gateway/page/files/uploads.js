@@ -152,20 +152,12 @@ export class Uploads {
     if (file.size > limit) throw new Error(`It has ${size(file.size)}; the cluster accepts up to ${size(limit)}.`);
     if (whyInvalidPath(path) !== null) throw new Error(whyInvalidPath(path));
     const show = (sent) => this.#progress.advance(upload, sent);
-    const key = servers.newKey(fileTarget(path), "PUT");
-    const sendTo = (base, givenUp) => {
-      const headers = { ...servers.headers(base, "PUT"), ...key, ...files.writeHeaders(version) };
-      return send(new URL(fileTarget(path), base), file, headers, show, [givenUp, cancelled]);
-    };
-    show(0);
-    let answer;
-    do answer = await servers.onAnyServer(sendTo, cancelled);
-    while (answer.status === 401 && (await servers.signIn()));
-    const { status } = answer;
-    // Without a key, the 412 may be due to an attempt whose connection was lost.
-    if (status >= 400 && !(status === 412 && (await files.has(path, file)))) throw new Error(explain(status));
-    if (status < 300 && version !== null) this.#replaced.push({ path, version: versionOf(answer) });
-    servers.noteEdit();
+    const send = (url, request) => sendWithProgress(url, request, show);
+    const options = { method: "PUT", headers: files.writeHeaders(version), body: file, signal: cancelled, send };
+    const answer = await servers.request(fileTarget(path), { ...options, accept: [412, 413] });
+    if (answer.status === 413) throw new Error("The file is too large for this cluster, or for a proxy in front of it.");
+    if (answer.status === 412 && !(await files.has(path, file))) throw new Error("Somebody has changed this file meanwhile.");
+    if (answer.ok && version !== null) this.#replaced.push({ path, version: versionOf(answer) });
   }
 }
 
@@ -174,32 +166,30 @@ function relativePathOf({ name, webkitRelativePath: path }) {
   return path.slice(0, -name.length) + name;
 }
 
-/** Send a file, and return the `status` and the ETag in `headers`. XMLHttpRequest tells the progress of uploads, which fetch doesn't. */
-function send(url, file, headers, show, signals) {
+/** Do what `fetch` does, and `show` how many bytes are sent. Only XMLHttpRequest reports that. */
+function sendWithProgress(url, { method, headers, body, signal }, show) {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
-    request.open("PUT", url);
+    request.open(method, url);
     request.withCredentials = true;
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
     request.upload.onprogress = (event) => show(event.loaded);
-    request.onload = () => resolve({ status: request.status, headers: new Map([["ETag", request.getResponseHeader("ETag")]]) });
+    request.onload = () => resolve(responseOf(request));
     request.onerror = () => reject(new TypeError("the connection was lost"));
     request.onabort = request.onerror;
-    const [signal, abort] = [AbortSignal.any(signals), () => request.abort()];
+    const abort = () => request.abort();
     signal.throwIfAborted();
     signal.addEventListener("abort", abort);
     request.onloadend = () => signal.removeEventListener("abort", abort);
-    request.send(file);
+    show(0);
+    request.send(body);
   });
 }
 
-function explain(status) {
-  if (status === 403) return "You have no permission to write this file.";
-  if (status === 412) return "Somebody has changed this file meanwhile.";
-  if (status === 413) return "The file is too large for this cluster.";
-  if (status === 507) return "There is no room for the file, or it exceeds a quota.";
-  if (status === 503) return "The servers are busy.";
-  return `The server refused it with status ${status}.`;
+function responseOf(request) {
+  const lines = request.getAllResponseHeaders().split("\r\n").filter(Boolean);
+  const headers = lines.map((line) => /^(.*?): ?(.*)$/.exec(line).slice(1));
+  return new Response(request.responseText || null, { status: request.status, headers });
 }
 
 /** Return the files of a dropped file or folder, with their paths in a folder. */

@@ -94,8 +94,12 @@ function selectText(field) {
   else field.setSelectionRange(Number(selectFrom), Number(selectTo));
 }
 
-/** Show a notice for some seconds, or until the next one, with a button for each `action`: `{text, run}`, or a list. */
-export function notify(text, { action = null, isProblem = false } = {}) {
+/**
+ * Show a notice for some seconds, or until the next one, with a button for each `action`: `{text, run}`, or a list.
+ *
+ * A problem stays until the user closes it, or until there is another notice with the same `subject`.
+ */
+export function notify(text, { action = null, isProblem = false, subject = null } = {}) {
   const actions = [action].flat().filter(Boolean);
   const close = () => notice.remove();
   const buttonFor = ({ text: caption, run }) => {
@@ -114,8 +118,20 @@ export function notify(text, { action = null, isProblem = false } = {}) {
     element("button", { class: "plain", "aria-label": "Close", onclick: close }, icon("close")),
   );
   dismissNotices();
+  if (subject !== null) {
+    for (const other of document.querySelectorAll("#notices .notice")) if (other.dataset.subject === subject) other.remove();
+    notice.dataset.subject = subject;
+  }
   document.getElementById("notices").append(notice);
   if (!isProblem) setTimeout(close, actions.length > 0 ? NOTICE_WITH_ACTION_MS : NOTICE_MS);
+}
+
+/** Show or remove the notice that a change is still unanswered. */
+export function showWaiting(isWaiting) {
+  const shown = document.getElementById("waiting");
+  if (!isWaiting) return shown?.remove();
+  const notice = element("div", { id: "waiting", class: "notice", role: "status" }, element("span", {}, "Waiting for the servers…"));
+  if (shown === null) document.getElementById("notices").append(notice);
 }
 
 /** Remove notices that only say what was done: something else is being done now. */

@@ -66,6 +66,11 @@ export function exactTime(atMs) {
   return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 }
 
+/** The date and time to the second, with the year only if it isn't this one: "3 Mar, 14:05:30". */
+export function dateWithSeconds(atMs) {
+  return exactTime(atMs).replace(` ${new Date().getFullYear()},`, ",");
+}
+
 /** The time of day: "14:05", or with seconds "14:05:30". */
 export function timeOfDay(atMs, hasSeconds = false) {
   return new Date(atMs).toLocaleTimeString("en-GB", { timeStyle: hasSeconds ? "medium" : "short" });

@@ -6,6 +6,9 @@ import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 
+const EXPLAINED_MAX = 5;
+const MAY_BE_ONLY_COPY = "it may be the only copy of a deleted file that doesn't come back";
+
 /**
  * Plan to undo some periods as far as possible.
  *
@@ -20,13 +23,14 @@ export async function planAll({ kept }, wanted, areIndependent = false) {
   // Any written file may be the only copy of one that doesn't come back. The server only sees that within a period.
   const leavesFilesOut = plans.some((plan) => isIncomplete(plan) || plan.skipped.length > 0);
   if (periods.length > 1 && !areIndependent && leavesFilesOut) {
-    for (const [index, { broughtBack, replaced, deleted, notKept, skipped }] of plans.entries()) {
+    for (const [index, { broughtBack, replaced, deleted, notKept, skipped, reasons }] of plans.entries()) {
       if (notKept.length === 0) continue;
       periods[index] = { ...periods[index], only_deletes: true };
       plans[index] = await kept.planUndo(periods[index]);
       const changed = new Set(changedBy(plans[index]));
       const left = [...broughtBack, ...replaced, ...deleted, ...skipped].filter((path) => !changed.has(path));
       plans[index].skipped.push(...left);
+      plans[index].reasons.push(...left.map((path) => [path, MAY_BE_ONLY_COPY]), ...reasons);
       spared.push(...left);
     }
   }
@@ -71,7 +75,16 @@ export async function confirmPlan({ rights }, plan, title, introduction) {
   return pressed === "undo";
 }
 
-function effectsOf({ broughtBack, replaced, deleted, postponed, skipped, unknown, unknownFolders }) {
+/** Return a paragraph for each of the first files that are in the way, with its entry in `reasons`. */
+export function explainSkips(paths, reasons) {
+  const byPath = new Map(reasons);
+  const line = (path) => (byPath.has(path) ? `${shownPath(path)}: ${byPath.get(path)}.` : shownPath(path));
+  const lines = paths.slice(0, EXPLAINED_MAX).map(line);
+  if (paths.length > EXPLAINED_MAX) lines.push(`and ${plural(paths.length - EXPLAINED_MAX, "other")}`);
+  return lines.map((text) => element("p", { class: "hint" }, text));
+}
+
+function effectsOf({ broughtBack, replaced, deleted, postponed, skipped, reasons, unknown, unknownFolders }) {
   const item = (summary, detail) => element("li", {}, element("strong", {}, summary), element("p", { class: "hint" }, detail));
   const effect = (verb, paths, rest = "") => paths.length > 0 && item(`${verb} ${plural(paths.length, "file")}${rest}`, someOf(paths));
   const folders = unknownFolders.map((prefix) => shownPath(prefix) || "any folder").join(", ");
@@ -80,7 +93,8 @@ function effectsOf({ broughtBack, replaced, deleted, postponed, skipped, unknown
     effect("Returns", replaced, " to an earlier version"),
     effect("Deletes", deleted, " that these changes created"),
     effect("Continues with", postponed, " in further steps"),
-    effect("Skips", skipped, ", to preserve a later change or an only copy"),
+    skipped.length > 0 &&
+      element("li", {}, element("strong", {}, `Skips ${plural(skipped.length, "file")}`), explainSkips(skipped, reasons)),
     effect("Skips", unknown, " whose earlier state is no longer kept"),
     folders !== "" && item("May miss older changes", `They are no longer known in ${folders}.`),
   ];

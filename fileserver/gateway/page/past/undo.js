@@ -7,7 +7,8 @@ import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { withExpiryNotes } from "./expiry_notes.js";
 import { confirmLoss } from "./losses.js";
-import { changedBy, confirmPlan, isIncomplete, planAll } from "./preview.js";
+import { findMovedOn } from "./moved_on.js";
+import { changedBy, confirmPlan, explainSkips, isIncomplete, planAll } from "./preview.js";
 import { Forgotten, InTheWay, WouldLose } from "./requests.js";
 import { safetyOfRemoving } from "./safety.js";
 
@@ -43,19 +44,25 @@ export function notifyUndone(text, total, action = null) {
  *
  * @param {boolean} options.needsKnownFolders whether to throw instead if a whole folder's past is unknown
  * @param {boolean} options.areIndependent see `planAll`
+ * @param {boolean} options.hasMoves whether the periods are moves, whose files may have moved again
  * @param {(period, path) => boolean} options.concerns whether it is worth saying that a period has left a file alone
- * @returns the total, or null if the user has declined
+ * @returns the total, with the set of `effective` periods that have changed something; null if the user has declined
  */
-export async function undoAll(page, periods, { needsKnownFolders = false, areIndependent = false, concerns = () => true, ...agreed } = {}) {
+export async function undoAll(page, periods, options = {}) {
+  const { needsKnownFolders = false, areIndependent = false, hasMoves = false, concerns = () => true, ...agreed } = options;
+  const start = hasMoves ? await withoutMovedOn(page, periods) : { periods, spared: [] };
+  if (start === null) return null;
+  const { spared } = start;
   const results = [];
-  const spared = [];
+  const effective = new Set();
   const undone = () => results.reduce((sum, each) => sum + each.undone, 0);
   let skips = agreed;
-  let remaining = [...periods];
+  let remaining = [...start.periods];
   while (remaining.length > 0) {
     if (undone() > 0) notify(`Undid the changes to ${plural(undone(), "file")} so far…`);
     try {
       const result = await page.kept.undo(remaining[0], skips);
+      if (result.undone > 0) effective.add(remaining[0]);
       if (result.postponed > 0 && result.undone > 0) {
         // The last step names the files that are left alone.
         results.push({ ...result, skipped: [], unknown: [], expired: 0, blocked: 0 });
@@ -68,14 +75,11 @@ export async function undoAll(page, periods, { needsKnownFolders = false, areInd
       let isWanted;
       if (error instanceof InTheWay && !skips.skipsChanged) {
         results.push(error.done);
-        let paths = error.paths;
-        if (remaining.length > 1 && !areIndependent) {
-          const rest = await planAll(page, remaining);
-          paths = [...new Set([...paths, ...rest.plan.skipped])];
-          remaining = rest.periods;
-          spared.push(...rest.spared);
-        }
-        isWanted = await askToSkip(paths, undone());
+        const planned = areIndependent ? remaining.slice(0, 1) : remaining;
+        const rest = await planAll(page, planned);
+        remaining = [...rest.periods, ...remaining.slice(planned.length)];
+        spared.push(...rest.spared);
+        isWanted = await askToSkip([...new Set([...error.paths, ...rest.plan.skipped])], rest.plan.reasons, undone());
         skips = { ...skips, skipsChanged: true };
       } else if (error instanceof Forgotten && !skips.skipsUnknown && !(needsKnownFolders && error.isAboutFolders)) {
         const rest = await planAll(page, remaining, areIndependent);
@@ -95,7 +99,22 @@ export async function undoAll(page, periods, { needsKnownFolders = false, areInd
     }
   }
   const total = totalOf(results);
-  return { ...total, skipped: [...new Set([...total.skipped, ...spared])].sort() };
+  return { ...total, effective, skipped: [...new Set([...total.skipped, ...spared])].sort() };
+}
+
+/** Ask before skipping the files that have moved again. Return the other `periods` and the `spared` paths, or null. */
+async function withoutMovedOn(page, periods) {
+  const rest = [];
+  const reasons = [];
+  for (const period of periods) {
+    const found = await findMovedOn(page, period);
+    if (!found.areAll) rest.push(period);
+    // An undo can't leave out single files of a period.
+    const effect = found.areAll ? "" : ", so undoing the rest puts a copy at its old path";
+    for (const [path, why] of found.reasons) reasons.push([path, why + effect]);
+  }
+  const spared = reasons.map(([path]) => path);
+  return spared.length === 0 || (await askToSkip(spared, reasons, 0)) ? { periods: rest, spared } : null;
 }
 
 /** Return what the user has agreed to skip by confirming a plan. */
@@ -110,16 +129,12 @@ export function totalOf(results) {
   return { ...Object.fromEntries([...sums, ...paths]), inverses: results.toReversed().flatMap((each) => each.inverses) };
 }
 
-async function askToSkip(paths, undone) {
+async function askToSkip(paths, reasons, undone) {
   const isOne = paths.length === 1;
   const state = undone > 0 ? `The changes to ${plural(undone, "other file")} are undone.` : "Nothing was changed yet.";
   const pressed = await ask({
     title: `${plural(paths.length, "file")} ${isOne ? "is" : "are"} in the way`,
-    content: [
-      element("p", {}, someOf(paths)),
-      element("p", {}, `Undoing ${isOne ? "it" : "them"} would lose a later change, or the only copy of a moved file.`),
-      element("p", { class: "hint" }, state),
-    ],
+    content: [...explainSkips(paths, reasons), element("p", {}, state)],
     buttons: [{ name: "skip", text: `Skip ${isOne ? "it" : "them"} and undo the rest`, kind: "main" }],
   });
   return pressed !== null;
@@ -152,7 +167,7 @@ export function undoChange(page, change) {
     for (const prefix of prefixesOf(change.path)) {
       try {
         const period = { prefix, since: change.version, until: change.version };
-        const total = await undoAll(page, [period], { needsKnownFolders: prefix !== change.path });
+        const total = await undoAll(page, [period], { needsKnownFolders: prefix !== change.path, hasMoves: Boolean(change.rename) });
         if (total !== null) reportChange(page, change, prefix, total);
         return;
       } catch (error) {
@@ -169,6 +184,9 @@ function prefixesOf(path) {
 
 async function confirmUndo(page, { path, version, what, rename }) {
   const name = shownPath(path);
+  // The undo itself reports any other obstacle, since it covers the whole transaction.
+  const plan = await page.kept.planUndo({ prefix: path, since: version, until: version }).catch(() => null);
+  if (plan?.unknown.includes(path)) throw new Forgotten({ unknown: { files: [path], prefixes: [] } });
   const deletes = what !== "delete" && !rename && !(await page.kept.existedBefore(path, version));
   let effect = `${name} returns to its state just before this change.`;
   if (what === "delete") effect = `${name} comes back.`;
