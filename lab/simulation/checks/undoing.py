@@ -283,7 +283,7 @@ class _Judge:
         """Return whether a file with a selected change may stay as it is without counting as skipped."""
         selected = self._selected(name)
         later = [each for each in self._changes[name] if each.version >= selected[0].version]
-        has_expired = any(each.is_expiry or each.version in self._model.expired_elsewhere for each in later)
+        has_expired = any(self._has_led_to_expiry(name, each) for each in later)
         return (
             self._had_earlier_state(name)
             or any(each.is_lock for each in self._states_of(name))
@@ -291,6 +291,31 @@ class _Judge:
             or all(each.may_be_unrecorded for each in selected)
             or self._is_rewritten(name)
         )
+
+    def _has_led_to_expiry(self, name: bytes, change: Change) -> bool:
+        """Return whether a change is an expiry, or a removal that counts as one for an undo or a folder revert."""
+        model = self._model
+        may_be_in_net = model.is_net_on and change.is_moved_away
+        return (
+            change.is_expiry
+            or change.version in model.expired_elsewhere
+            or (may_be_in_net and change.before.identity in self._expired_identities())
+            or (change.is_deletion and self._next_removal(name, change.version) is EventKind.EXPIRE)
+        )
+
+    def _next_removal(self, name: bytes, version: int) -> EventKind | None:
+        """Return how a name became free, from a version on. Data that a lock has displaced ends as the lock does."""
+        later = (each for number, each in self._model.changes.items() if number >= version and each.name == name)
+        return next((each.what for each in later if not each.left.version), None)
+
+    def _expired_identities(self) -> Iterator[int]:
+        """Yield the files that have expired, and the renamed ones whose deadlines they had taken over."""
+        for file in (each.before for changes in self._changes.values() for each in changes if each.is_expiry):
+            yield file.identity
+            former = file.former_identity
+            while former:
+                yield former
+                former = self._model.changes[former].left.former_identity
 
     def _is_in_the_way(self, name: bytes) -> bool:
         """Return whether there is a reason for which an undo may refuse a file."""
