@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from io import BytesIO
 from itertools import pairwise
 from random import Random
@@ -67,6 +67,7 @@ from fileserver.model.commands import (
     ReplaceSecret,
     ReserveServerId,
     RestrictMembers,
+    Result,
     ResumeLease,
     RetireStandby,
     RetireWebhook,
@@ -307,12 +308,10 @@ def run_commands(data: bytes) -> Hashable:
     proposals = decoded(data)
     again = decoded(encode(*proposals))
     assert [each.commands for each in again] == [each.commands for each in proposals]
-    one, two = new_store(has_net=True), new_store(has_net=True)
-    for each in (one, two):
-        each.apply(SECOND_US, 1, BytesIO(_PREPARATION))
+    one = _prepared_store()
     version = one.version
     results = one.apply(2 * SECOND_US, 1, BytesIO(data))
-    assert results == two.apply(2 * SECOND_US, 1, BytesIO(data))
+    assert (results, one.state_hash()) == _outcome_in_another_store(data)
     assert len(results) == len(proposals)
     commands = [command for proposal in proposals for command in proposal.commands]
     # Each command can change a file, later ones can flush all of these, and a file that is due takes a version, too.
@@ -320,10 +319,22 @@ def run_commands(data: bytes) -> Hashable:
         isinstance(each, Rename | RenameAll | RevertAll) for each in commands
     )  # Each may take two for every file.
     assert version <= one.version <= version + 2 * (len(commands) + 1) * (1 + renames)
-    assert one.state_hash() == two.state_hash() == restored(one.snapshot()).state_hash()
+    assert one.state_hash() == restored(one.snapshot()).state_hash()
     check_invariants(one)
     one.advance(2**62)
     return len(results), one.files, tuple(type(each).__name__ for each in (*commands[:4], *results[:4]))
+
+
+def _prepared_store() -> Store:
+    prepared = new_store(has_net=True)
+    prepared.apply(SECOND_US, 1, BytesIO(_PREPARATION))
+    return prepared
+
+
+def _outcome_in_another_store(data: bytes) -> tuple[Sequence[Result], str]:
+    """Free that store before the next one is created, since an empty store takes a quarter of an input's memory."""
+    other = _prepared_store()
+    return other.apply(2 * SECOND_US, 1, BytesIO(data)), other.state_hash()
 
 
 def _needed_version(batch: tuple[Proposal, ...]) -> int:
