@@ -58,7 +58,8 @@ class _ModelMachine:
     def apply(self, clock_us: int, session: int, payload: Payload) -> object:
         """See Machine."""
         batch = payload.read()
-        results = self.store.apply(clock_us, session, BytesIO(batch))
+        self.store.advance(clock_us)
+        results = self.store.apply(clock_us, session, BytesIO(batch)) if batch else []  # A withdrawn batch is empty.
         return self.consistency.replayed(self.index, clock_us, session, batch, results)
 
     def results_to_keep(self, _results: object) -> None:
@@ -68,7 +69,7 @@ class _ModelMachine:
         """See Machine."""
         self.store.upgrade(cluster_version)
         self.consistency.model.cluster_version = cluster_version
-        self.consistency.model.has_net = bool(self.store.net.age_us)
+        self.consistency.model.is_net_on = bool(self.store.net.setting_us)
 
     def begin_to_advance(self, _clock_us: int) -> bool:
         """See Machine."""

@@ -58,7 +58,6 @@ _Housekeeping: TypeAlias = (
     | c.ConfirmMemory
     | c.KeepReceipt
     | c.TrimNet
-    | c.PauseNet
 )
 IDLE_SECONDS = 20
 """When simulated servers drop a staging that gets no further piece."""
@@ -392,6 +391,8 @@ class FilesModel(ModelState):
                 return self.users.remove(command.name)
             case c.SetWebhook() | c.NoteWebhook() | c.RetireWebhook():
                 return self.webhooks.run(command, self.version)
+            case c.PauseNet():
+                self.is_net_paused = bool(command.is_paused)
             case c.NoteBackup():
                 self.last_backup_us = self.date_us
             case c.SetBucket():

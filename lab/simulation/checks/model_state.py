@@ -143,7 +143,8 @@ class ModelState:
         self.forgotten_deletes: set[int] = set()
         """For the same reason, it may drop what these changes have deleted."""
         self.cluster_version = PREVIOUS_VERSION
-        self.has_net = False
+        self.is_net_on = False
+        self.is_net_paused = False
         self.index = 0
         """The entry that is being applied."""
         self.draft = Draft()
@@ -201,6 +202,11 @@ class ModelState:
         """How far the last proposed date was ahead of the clock; None before the first."""
         self.lifecycles: dict[bytes, tuple[LifecycleRule, ...]] = {}
         self.expiring: set[bytes] = set()
+
+    @property
+    def has_net(self) -> bool:
+        """Whether the safety net keeps versions now."""
+        return self.is_net_on and not self.is_net_paused
 
     @property
     def protecting(self) -> Protecting:

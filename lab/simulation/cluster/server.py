@@ -14,6 +14,7 @@ from itertools import accumulate, cycle
 from pathlib import Path
 from random import Random
 from typing import Any, TypeAlias, cast
+from unittest.mock import patch
 
 import attrs
 
@@ -25,6 +26,7 @@ from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.messages import decode
+from fileserver.server.directory import replay
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.line import LineConversation
@@ -227,7 +229,7 @@ class WatchedMachine:
         server = self._server
         index = server.node.replica.applied_index + 1
         self._consistency.model.cluster_version = self._store.cluster_version
-        self._consistency.model.has_net = bool(self._store.net.age_us)
+        self._consistency.model.is_net_on = bool(self._store.net.setting_us)
         self._consistency.applied(index, clock_us, session, batch, results)
         server.cluster.blobs.uses(index, blobs_in(batch))
         self._check_state(index)
@@ -261,7 +263,7 @@ class WatchedMachine:
         self._machine.advance(clock_us)
         index = self._server.node.replica.applied_index + 1
         self._consistency.model.cluster_version = self._store.cluster_version
-        self._consistency.model.has_net = bool(self._store.net.age_us)
+        self._consistency.model.is_net_on = bool(self._store.net.setting_us)
         self._consistency.time_came(index, clock_us)
         self._check_state(index)
 
@@ -907,7 +909,10 @@ class SimulatedServer:
         """Make a new cluster of its files, as bin/fileserver recover does."""
         assert not self.up, "it runs"
         self.release = self.final_release
-        return make_new_cluster(self.disk, self.directory, self.environment.config.server(self.server_id))
+        server = self.environment.config.server(self.server_id)
+        # The net's first setting isn't in the log, because it is a constant outside the simulator.
+        with patch.object(replay, "Store", partial(Store, first_net_age_us=self.environment.options.net_age_us)):
+            return make_new_cluster(self.disk, self.directory, server)
 
     def enter(self, cluster: Cluster, cluster_id: int) -> None:
         """Belong to the new cluster that was made of its files."""

@@ -90,6 +90,7 @@ def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bo
     model, store = FilesModel(), Store()
     store.upgrade(cluster_version)
     model.cluster_version = cluster_version
+    model.is_net_on = bool(store.net.setting_us)
     clock_us = 10 * SECOND_US
     for index, step in enumerate(steps, 1):
         clock_us += step.ahead_us
@@ -169,7 +170,7 @@ def test_the_model_charges_reverts_as_the_store_does(seed: int) -> None:
     model, store = FilesModel(), Store()
     model.cluster_version = SUPPORTED_VERSION if seed % 4 else PREVIOUS_VERSION
     store.upgrade(model.cluster_version)
-    model.has_net = bool(store.net.age_us)
+    model.is_net_on = bool(store.net.setting_us)
 
     def next_proposal() -> Proposal:
         name, other = choose([(b"a", b"b"), (b"b", b"a")])

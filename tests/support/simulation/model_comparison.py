@@ -34,12 +34,13 @@ def compare(changes_by_cluster_version: dict[int, list[c.Command | c.Proposal]])
     for cluster_version, changes in changes_by_cluster_version.items():
         store.upgrade(cluster_version)
         model.cluster_version = cluster_version
+        model.is_net_on = bool(store.net.setting_us)
         for change in changes:
             index += 1
             clock_us = index * SECOND_US
             payload = encode(change, cluster_version=cluster_version, date_us=clock_us)
             (result,) = store.apply(clock_us, 1, BytesIO(payload))
-            (applied,) = model.apply(index, clock_us, 1, payload)
+            (applied,) = model.apply(index, clock_us, 1, payload, [result])
             assert (result.version if isinstance(result, File) else result) == applied.outcome
             assert_same(model, store)
             check_rules(1, store, model.kept)
