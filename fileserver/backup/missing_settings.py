@@ -31,8 +31,9 @@ from fileserver.model.settings import ClusterSettings
 _NAMED_USERS_MAX: Final = 10
 _THROUGH_S3: Final = "set that in the standby through S3"
 _SECRET_FIELDS: Final = "credential token key_credential key old_secrets token_set_us key_set_us invites_since_us"
+_USE_FIELDS: Final = "is_expired token_set_by key_set_by token_used_us key_used_us active_us own_replacements_us"
 _SKIPPED_FIELDS: Final[dict[type, str]] = {
-    User: f"name permissions awaits_key {_SECRET_FIELDS}",
+    User: f"name permissions awaits_key {_SECRET_FIELDS} {_USE_FIELDS}",
     Quota: "prefix bytes_max files_max",
     KeepRule: "prefix state age_us versions known_since ended protection",
     BucketLifecycle: "bucket rule",
@@ -45,6 +46,7 @@ _SKIPPED_FIELDS: Final[dict[type, str]] = {
 """The fields that a function below compares by their meaning, or that only record a cluster's own history."""
 _ADVICE: Final = {
     "members_restricted": "run quintet-fs members restrict in the standby",
+    "expires_us": "set that with quintet-fs users change --expires in the standby",
     "requests_per_second": "set that with quintet-fs users in the standby",
 }
 """By the name of a field. Others get general advice."""

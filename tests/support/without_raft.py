@@ -119,6 +119,7 @@ async def _serve(file: Path) -> None:
     gateway = GatewayProcess(config, 1, web, file.parent, backend.status, str, clients, TlsContexts(config, 1))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(backend.pruner(service.scheduler, runtime.sleep).run)
+        nursery.start_soon(backend.user_dates(service, runtime.sleep).run)
         nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: True).run)
         nursery.start_soon(gateway.run)
         await nursery.start(clients.run)

@@ -16,7 +16,6 @@ import attrs
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.spelling import refuse_ambiguous_prefixes
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting, variable_for
@@ -220,12 +219,6 @@ class ClusterAccess:
         if new != self.login and login_file.load(self.own_login_path) == self.login:
             login_file.save(new, path=self.own_login_path)
             self.login = new
-
-    def refuse_ambiguous(self, *prefixes: str) -> None:
-        """Call `refuse_ambiguous_prefixes`, for a command that hasn't connected yet."""
-        if any("%" in each for each in prefixes):
-            with self.connected() as client:
-                refuse_ambiguous_prefixes(client, *prefixes)
 
     @contextmanager
     def connected(self, *, signs_in: bool = True) -> Iterator[Client]:

@@ -87,6 +87,8 @@ def _wait_for_lockout(options: ClientOptions, prefix: bytes | None, finished: th
             except ClientError as error:
                 if error.reason is Reason.WRONG_TOKEN:  # The session has already waited for a token that can change.
                     return f"giving up on {options.servers[0]}: {error}; start again with a valid token"
+                if error.reason is Reason.USER_EXPIRED:
+                    return f"giving up on {options.servers[0]}: {error}"
                 if not _is_refusal(error):
                     refused_since = None
                 elif refused_since is None:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import builtins
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 import attrs
 
 from fileserver.client.access.chosen_secrets import check_secret
+from fileserver.client.access.expiries import parse_expiry, with_expiry
 from fileserver.client.access.prefix_mistakes import is_ordinary, new_prefix
 from fileserver.client.arguments import AnyName, encode_client, encode_prefix, whole_number
 from fileserver.client.core.driver import run
@@ -26,9 +28,9 @@ from fileserver.model import answers
 from fileserver.model.access import users
 from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.access.users import BACKUP, BACKUP_KEYS, BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, Permission
-from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
+from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, RevokeSecrets, SetKey, SetQuota, SetUser
 from fileserver.model.names import text_of
-from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
+from fileserver.model.queries import CheckSecret, GetRights, ListQuotas, ListRules, ListUsers
 
 Prefixes = Iterable[AnyName]
 _TOKEN_BYTES = 24
@@ -97,11 +99,12 @@ class AsyncUsers:
         requests_per_second: int = 0,
         has_token: bool = True,
         token: str | None = None,
+        expires: str | None = None,
     ) -> str:
         """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
 
         ``read``, ``write`` and ``admin`` are lists of prefixes, such as ``"photos/"`` or ``"nightly*"``. Without a
-        token, the user needs a certificate.
+        token, the user needs a certificate. ``expires`` is a date, a time from now such as ``"90d"``, or ``"never"``.
         """
         if token is not None:
             await self._checked(name, token, is_key=False)
@@ -113,7 +116,7 @@ class AsyncUsers:
         settings = [*await self._permission_lines(name, permissions), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
-        await self._set(name, settings, exists=False)
+        await self._set(name, settings, expires, exists=False)
         return token
 
     async def change(
@@ -126,13 +129,14 @@ class AsyncUsers:
         backup: bool = False,
         backup_keys: bool = False,
         requests_per_second: int | None = None,
+        expires: str | None = None,
     ) -> None:
-        """Replace all permissions if any are given, and the limit if there is one."""
+        """Replace all permissions if any are given, and likewise the limit and the expiry."""
         permissions = requested_permissions(read, write, admin, backup=backup, backup_keys=backup_keys)
         settings = await self._permission_lines(name, permissions)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
-        await self._set(name, settings, exists=True)
+        await self._set(name, settings, expires, exists=True)
 
     async def _permission_lines(self, name: str, typed: Sequence[Permission]) -> builtins.list[bytes]:
         permissions = await explicit_permissions(self._session, name, typed)
@@ -140,21 +144,18 @@ class AsyncUsers:
 
     async def new_token(self, name: str, *, token: str | None = None, keep_old_seconds: int = 0) -> str:
         """Replace a user's token by a given or random one, and return that. The old one works for some more seconds."""
-        if token is None and not keep_old_seconds:  # Every release can do that.
+        salt = None
+        if token is None:
             token = random_token()
-            await self._set(name, [token_setting(token)], exists=True)
-            return token
-        token = random_token() if token is None else await self._checked(name, token, is_key=False)
-        setting = token_setting(token, (await self._list()).salts.get(encode_client(name)))
+        else:
+            await self._checked(name, token, is_key=False)
+            salt = (await self._list()).salts.get(encode_client(name))  # The same token then has the same hash.
+        setting = token_setting(token, salt)
         await self._replace_secret(name, setting.partition(b" ")[2], keep_old_seconds, is_key=False)
         return token
 
     async def new_key(self, name: str, *, key: str | None = None, keep_old_seconds: int = 0) -> str:
         """Replace a user's secret key for S3, as `new_token` does. The access key is the user's name."""
-        if key is None and not keep_old_seconds:
-            key = random_key()
-            await self._session.call(Proposal((SetKey(encode_client(name), key.encode()),)))
-            return key
         key = random_key() if key is None else await self._checked(name, key, is_key=True)
         await self._replace_secret(name, key.encode(), keep_old_seconds, is_key=True)
         return key
@@ -183,8 +184,10 @@ class AsyncUsers:
         """Remove all users, so that everything is allowed to everybody."""
         await self._session.call(Proposal((RemoveUser(b""),)))
 
-    async def _set(self, name: str, settings: Sequence[bytes], *, exists: bool) -> None:
-        await self._session.call(Proposal((SetUser(encode_client(name), b"\n".join(settings), exists),)))
+    async def _set(self, name: str, settings: Sequence[bytes], expires: str | None, *, exists: bool) -> None:
+        command = SetUser(encode_client(name), b"\n".join(settings), exists)
+        expiry = None if expires is None else parse_expiry(expires)
+        await self._session.call(Proposal((with_expiry(command, expiry),)))
 
     # Quotas
 
@@ -228,11 +231,12 @@ class Users:
         requests_per_second: int = 0,
         has_token: bool = True,
         token: str | None = None,
+        expires: str | None = None,
     ) -> str:
         """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
 
         ``read``, ``write`` and ``admin`` are lists of prefixes, such as ``"photos/"`` or ``"nightly*"``. Without a
-        token, the user needs a certificate.
+        token, the user needs a certificate. ``expires`` is a date, a time from now such as ``"90d"``, or ``"never"``.
         """
         return run(
             self._core.add(
@@ -245,6 +249,7 @@ class Users:
                 requests_per_second=requests_per_second,
                 has_token=has_token,
                 token=token,
+                expires=expires,
             )
         )
 
@@ -258,8 +263,9 @@ class Users:
         backup: bool = False,
         backup_keys: bool = False,
         requests_per_second: int | None = None,
+        expires: str | None = None,
     ) -> None:
-        """Replace all permissions if any are given, and the limit if there is one."""
+        """Replace all permissions if any are given, and likewise the limit and the expiry."""
         run(
             self._core.change(
                 name,
@@ -269,6 +275,7 @@ class Users:
                 backup=backup,
                 backup_keys=backup_keys,
                 requests_per_second=requests_per_second,
+                expires=expires,
             )
         )
 
@@ -299,6 +306,28 @@ class Users:
     def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Replace both limits for the files with a prefix. A limit that is 0 or omitted is removed."""
         run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
+
+
+async def users_by_name(session: AnySession) -> dict[bytes, users.User]:
+    """Return the users whose permissions the caller could change, and the caller itself."""
+    listed = expect(answers.Users, await session.call(ListUsers(is_complete=True)))
+    return {user.name: user for user in listed.users}
+
+
+async def revoke_secrets(session: AnySession, name: str, *, with_token: bool, is_own: bool = False) -> None:
+    """Revoke a user's S3 key, share links, overlapping secrets and join tokens, and optionally the token."""
+    encoded = encode_client(name)
+    commands: list[SetUser | RevokeSecrets] = [RevokeSecrets(encoded)]
+    if with_token:
+        # The token goes first, or its thief could create another key in between. But callers need their own to the end.
+        commands.insert(1 if is_own else 0, SetUser(encoded, token_setting(""), exists=True))
+    for command in commands:
+        await session.call(Proposal((command,)))
+
+
+async def rights_of(session: AnySession) -> Mapping[str, Any]:
+    """Return who the caller is, and what it may do."""
+    return expect(answers.Status, await session.call(GetRights())).values
 
 
 async def is_current_secret(session: AnySession, name: str, secret: str, *, is_key: bool) -> bool:
@@ -343,9 +372,8 @@ async def explicit_permissions(session: AnySession, name: str, typed: Sequence[P
     """Return a user's new permissions as they will be stored. Raises BadRequestError if a prefix is unclear."""
     stored: set[bytes] = set()
     if not all(is_ordinary(prefix) for _, prefix in typed):
-        encoded = encode_client(name)
-        listed = expect(answers.Users, await session.call(ListUsers(is_complete=True))).users
-        stored = {prefix for user in listed if user.name == encoded for _, prefix in user.permissions}
+        user = (await users_by_name(session)).get(encode_client(name))
+        stored = {prefix for _, prefix in user.permissions} if user else set()
     return tuple(dict.fromkeys([(level, await new_prefix(session, prefix, stored)) for level, prefix in typed]))
 
 

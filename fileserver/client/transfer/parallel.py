@@ -47,8 +47,8 @@ async def for_each(
 def _concerns_one_file(error: OSError | ClientError) -> bool:
     if isinstance(error, OSError):
         return True
-    if error.reason is Reason.WRONG_TOKEN:  # Each remaining file would sign in again, and be refused.
-        return False
+    if error.reason in (Reason.WRONG_TOKEN, Reason.USER_EXPIRED):
+        return False  # Each remaining file would sign in again, and be refused.
     return isinstance(error, BadRequestError | LockHeldError) or error.reason is Reason.CONTENT_DAMAGED
 
 

@@ -181,8 +181,10 @@ class Authenticator:
         if not (principal.sign_in or principal.certified_user):
             why = f"this needs a permission; {_HOW}; signing in on the page doesn't count outside the page"
             return _unauthorized(request, why)
-        if error.reason is Reason.WRONG_TOKEN or (principal.sign_in and not await self._has_right_token(principal)):
-            return _unauthorized(request, _WRONG_TOKEN, Reason.WRONG_TOKEN)
+        if error.reason in (Reason.WRONG_TOKEN, Reason.USER_EXPIRED):
+            return _unauthorized(request, error.reason.text(), error.reason)
+        if principal.sign_in and (refusal := await self._sign_in_refusal(principal)):
+            return _unauthorized(request, refusal.text(), refusal)
         why = "this needs a permission that you don't have; ask an admin"
         return Problem(HTTPStatus.FORBIDDEN, why, reason=error.reason)
 
@@ -190,7 +192,7 @@ class Authenticator:
         """Answer a GET."""
         principal = principal_of(request)
         signed_in = None
-        if principal.sign_in and await self._has_right_token(principal):
+        if principal.sign_in and not await self._sign_in_refusal(principal):
             signed_in = principal.sign_in
         user = signed_in.name if signed_in else principal.certified_user
         can_sign_out = bool(signed_in and _cookie_credentials(request))  # Browsers keep the other credentials.
@@ -202,8 +204,8 @@ class Authenticator:
         """Answer a POST."""
         request.is_unauthenticated = True
         given = await _form_credentials(request)
-        if not await self._has_right_token(principal_of(request)._replace(sign_in=given)):
-            raise problem_with(HTTPStatus.UNAUTHORIZED, Reason.WRONG_TOKEN, headers={"WWW-Authenticate": _BEARER})
+        if refusal := await self._sign_in_refusal(principal_of(request)._replace(sign_in=given)):
+            raise problem_with(HTTPStatus.UNAUTHORIZED, refusal, headers={"WWW-Authenticate": _BEARER})
         headers = page_cookie.issue(b"%b:%b" % (given.name, given.token), is_secure=_uses_https(request))
         return Response(HTTPStatus.NO_CONTENT, headers)
 
@@ -211,11 +213,11 @@ class Authenticator:
         """Answer a DELETE."""
         return Response(HTTPStatus.NO_CONTENT, page_cookie.deletion(request))
 
-    async def _has_right_token(self, principal: Principal) -> bool:
-        """Sign in anew: the token may have been replaced since the sender's connections were made."""
+    async def _sign_in_refusal(self, principal: Principal) -> Reason | None:
+        """Sign in anew, since the token may have been replaced after the sender's connections were made."""
         try:
             with self._upstreams.open(principal, is_fresh=True) as upstream:
                 await upstream.call(GetStatus())
-        except DeniedError:
-            return False
-        return True
+        except DeniedError as error:
+            return Reason.USER_EXPIRED if error.reason is Reason.USER_EXPIRED else Reason.WRONG_TOKEN
+        return None

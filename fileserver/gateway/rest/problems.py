@@ -31,6 +31,8 @@ _STATUS_OF_REASONS: Final = {
     errors.Reason.FUTURE_VERSION: HTTPStatus.NOT_FOUND,
     errors.Reason.NO_USER: HTTPStatus.NOT_FOUND,
     errors.Reason.NO_ADMIN: HTTPStatus.CONFLICT,
+    errors.Reason.EXPIRY_BEYOND_OWN: HTTPStatus.FORBIDDEN,
+    errors.Reason.TOO_MANY_REPLACEMENTS: HTTPStatus.TOO_MANY_REQUESTS,
     errors.Reason.IS_CURRENT: HTTPStatus.CONFLICT,
     errors.Reason.IN_USE: HTTPStatus.CONFLICT,
     errors.Reason.PROTECTED: HTTPStatus.CONFLICT,

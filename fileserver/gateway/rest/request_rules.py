@@ -41,10 +41,12 @@ _ON_ONE_FILE: Final = (
     *("GET /files/*", "HEAD /files/*", "DELETE /files/*", "GET /delete", "POST /revert/*"),
 )
 _WITH_EXPIRY: Final = (*_EDITS, "POST /share/*", "POST /locks/*", "PATCH /locks/*")
-_WITH_BODY: Final = frozenset((_PUT, _PUT_USER, "POST /files/*", "POST /transaction", "POST /locks/*", "POST /session"))
+_WITH_BODY: Final = frozenset(
+    (_PUT, _PUT_USER, "POST /files/*", "POST /transaction", "POST /locks/*", "POST /session", "POST /users/*/revoke")
+)
 _WITHOUT_PLACEHOLDER: Final = ("PATCH /files/*", "GET /set")
 """Their sender may mean even ``{}`` as the file's new content."""
-_PLACEHOLDERS: Final = (b"", b"{}", b"[]", b"null", b'""')
+PLACEHOLDERS: Final = (b"", b"{}", b"[]", b"null", b'""')
 """What JSON clients send if their caller passes no data. Some add a line break."""
 _PLACEHOLDER_BYTES_MAX: Final = len(b"null\r\n")
 _METHOD_OVERRIDES: Final = ("x-http-method-override", "x-http-method", "x-method-override")
@@ -145,7 +147,7 @@ async def _receive_placeholder(request: Request) -> bytes:
     body = b""
     while len(body) <= _PLACEHOLDER_BYTES_MAX and (piece := await request.receive()):
         body += piece
-    if len(body) > _PLACEHOLDER_BYTES_MAX or body.rstrip() not in _PLACEHOLDERS:
+    if len(body) > _PLACEHOLDER_BYTES_MAX or body.rstrip() not in PLACEHOLDERS:
         raise Problem(HTTPStatus.BAD_REQUEST, _NO_CONTENT)
     return body
 

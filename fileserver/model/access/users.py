@@ -27,7 +27,7 @@ import attrs
 from fileserver.model.files import Name
 from fileserver.model.schema import ClockUs, Since, schema_of
 from fileserver.model.values import frozen, value
-from fileserver.model.versions import RESTORES_RECORDED_SINCE
+from fileserver.model.versions import RESTORES_RECORDED_SINCE, USER_LIFECYCLE_SINCE
 
 READ: Final = b"read"
 WRITE: Final = b"write"
@@ -62,6 +62,8 @@ OLD_SECRET_BYTES_MAX: Final = 256
 """Enough for every key, and for the salt and the hash that a client makes of a token."""
 OLD_SECRETS_MAX: Final = 4
 """How many replaced tokens of a user can work at a time, and how many replaced keys."""
+OWN_REPLACEMENTS_MAX: Final = 5
+"""How often in a day a user may replace their own secrets. That is too rarely to push a revoked one out of memory."""
 SETTINGS_BYTES_MAX: Final = 64 * 1024
 _REQUESTS_MAX: Final = 10**9
 _NUMBER_BYTES_MAX: Final = 10
@@ -239,6 +241,25 @@ class User:
     """The user's join tokens from before this date have ended. Each token is signed for one value of this field."""
     awaits_key: Annotated[bool, Since(RESTORES_RECORDED_SINCE)] = False
     """Whether a backup has omitted the user's key, and no key has been set or revoked since."""
+    expires_us: Annotated[int, Since(USER_LIFECYCLE_SINCE)] = 0
+    """The date from which the user can't sign in; 0 for never."""
+    is_expired: Annotated[bool, Since(USER_LIFECYCLE_SINCE)] = False
+    """Whether the guarded date has reached `expires_us`. The secrets stay, so a later expiry lets the user back in."""
+    token_set_by: Annotated[Name, Since(USER_LIFECYCLE_SINCE)] = b""
+    key_set_by: Annotated[Name, Since(USER_LIFECYCLE_SINCE)] = b""
+    """The users who have set the current secrets, and so may know them; empty if unknown."""
+    token_used_us: Annotated[int, Since(USER_LIFECYCLE_SINCE)] = 0
+    key_used_us: Annotated[int, Since(USER_LIFECYCLE_SINCE)] = 0
+    """A date on the last day on which each current secret was used; 0 if no use is on record."""
+    active_us: Annotated[int, Since(USER_LIFECYCLE_SINCE)] = 0
+    """The same for any way of signing in, including a certificate or a secret that has been replaced since."""
+    own_replacements_us: Annotated[tuple[int, ...], Since(USER_LIFECYCLE_SINCE)] = ()
+    """The dates at which the user has recently replaced a secret without being their own admin."""
+
+    def used_us(self, credential: int) -> int:
+        """Return the last recorded use of a credential. Only the current secrets have dates of their own."""
+        dates = {self.credential: self.token_used_us, self.key_credential: self.key_used_us}
+        return dates.get(credential, self.active_us)
 
     @property
     def credentials(self) -> tuple[int, ...]:
@@ -265,6 +286,7 @@ class User:
         user = self
         if user.key and not with_keys:
             user = attrs.evolve(user, key=b"", key_credential=0, key_set_us=0, awaits_key=True)
+            user = attrs.evolve(user, key_set_by=b"", key_used_us=0)
         if user.old_secrets:
             working = [old for old in user.old_secrets if old.deadline_us > clock_us]
             saved = tuple(old for old in working if with_keys or not old.is_key)
@@ -305,7 +327,10 @@ class User:
         """What the user counts against `USERS_BYTES_MAX`. This decides results, so a change needs a cluster version."""
         values = self.token, self.key, *(each.secret for each in self.old_secrets)
         values += tuple(prefix for _, prefix in self.permissions)
-        return sum(map(len, values)) + (len(values) + 2 * len(self.dates)) * (len(self.name) + _LINE_BYTES)
+        setter_bytes = len(self.token_set_by) + len(self.key_set_by)
+        return (
+            sum(map(len, values)) + setter_bytes + (len(values) + 2 * len(self.dates)) * (len(self.name) + _LINE_BYTES)
+        )
 
     @property
     def salt(self) -> bytes:

@@ -102,6 +102,7 @@ def status_of(
         tls_only_buckets=_tls_only_buckets(store),
         last_restore=format_date(store.last_restore_us),
         users_awaiting_keys=store.users.first_awaiting_keys(),
+        users_expiring=store.users.first_expiring(store.guarded_time_at(clock_us).date_us),
         last_backup=format_date(store.last_backup_us),
         backup_user_since=format_date(store.users.oldest_backup_token_us()),
         has_backup_user=store.users.has_backup_user,

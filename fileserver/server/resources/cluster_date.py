@@ -120,14 +120,18 @@ class ClusterDate:
         is_outvoted = not _agree(self._own_us, self._chosen_us)
         return self.read_us() if is_outvoted else max(self.read_us(), self._wall_us())
 
-    def passed_us(self) -> int:
-        """Return a date that has certainly passed, for deleting what is due."""
+    def guarded_us(self) -> int:
+        """Return the date without any recent jump ahead, which may yet turn out to be a mistake."""
         now_us = self._now_us()
         store = self._store
         date_us = now_us + self._chosen_us
         if now_us < self._advanced_us + PROBATION_US or not _agree(self._chosen_us, self._certain_us):
             date_us = min(date_us, store.dates.passed_us(self._clock_us()) or store.date_us)
-        return date_us - 2 * TOLERANCE_US  # A file's date and this one can each be off.
+        return date_us
+
+    def passed_us(self) -> int:
+        """Return a date that has certainly passed, for deleting what is due."""
+        return self.guarded_us() - 2 * TOLERANCE_US  # A file's date and this one can each be off.
 
     def skew_us(self) -> int:
         """Return how far this server's wall clock is ahead of the date."""

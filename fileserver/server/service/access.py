@@ -19,11 +19,13 @@ from fileserver.model.access.users import (
     ANYONE,
     BY_SERVER,
     NO_RIGHTS,
+    NOT_SIGNED_IN,
     OPERATOR,
     WITHOUT_USERS,
     Author,
     Rights,
     Settings,
+    User,
 )
 from fileserver.model.commands import DECLARATIONS, Aborted, Command, Proposal, Result, name_in
 from fileserver.model.content.contents import bytes_of, is_loose
@@ -42,6 +44,7 @@ AuditLog: TypeAlias = Callable[[str, dict[str, str]], None]
 """Records an event and its details, which never include tokens or content."""
 
 _WRONG_TOKEN: Final = Denied(Reason.WRONG_TOKEN)
+_USER_EXPIRED: Final = Denied(Reason.USER_EXPIRED)
 _SECRET_BYTES_MIN: Final = 16
 _is_no_secret: Final = re.compile(rb"(user \S+ )?(read|write|admin|backup|requests)|quota|keep|lifecycle|bucket").match
 """Matches the lines of a user's or a backup's settings that the audit log may have."""
@@ -70,11 +73,8 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
                 details["settings"] = _without_secrets(settings)
             else:
                 details["event"] = b"files restored"
-        case commands.SetUser():
-            user = store.users.by_name[command.name]
-            details["settings"] = _without_secrets(user.settings)
-            if Settings.parse(content, may_clear=True).token is not None:
-                details["token"] = b"set" if user.token else b"none"
+        case commands.SetUser() | commands.Grant():
+            details |= _user_details(store.users.by_name[command.name], command, content)
         case commands.RemoveUser(name=b"") | commands.RevokeSecrets(name=b""):
             details["name"] = b"*"
         case commands.SetKey() if not content:
@@ -101,6 +101,15 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
         case _:
             details |= _protection_details(command)
     return _fields(proposal.author, proposal.address, details)
+
+
+def _user_details(user: User, command: commands.SetUser | commands.Grant, content: bytes) -> dict[str, bytes]:
+    details = {"settings": _without_secrets(user.settings)}
+    if Settings.parse(content, may_clear=True).token is not None:
+        details["token"] = b"set" if user.token else b"none"
+    if user.expires_us or isinstance(command, commands.SetUserWithExpiry):
+        details["expires"] = (format_date(user.expires_us) or "never").encode()
+    return details
 
 
 def _domain_details(encoded: bytes) -> dict[str, bytes]:
@@ -148,9 +157,11 @@ class AccessControl:
         self._store: Final = store
         self._operator_token: Final = operator_token
         self._audit_log: Final = audit_log
-        self._failed_sign_ins: list[Caller] = []
-        self._older_failed_sign_ins: list[Caller] = []
+        self._failed_sign_ins: list[tuple[Caller, Denied]] = []
+        self._older_failed_sign_ins: list[tuple[Caller, Denied]] = []
         self.counts: Final = UserCounts()
+        self.uses: Final[set[Author]] = set()
+        """The credentials that have been used since :mod:`fileserver.server.resources.user_dates` last looked."""
         self._second = 0
         self._requests: Final[Counter[Name]] = Counter()  # By user, in this second.
         self._has_limits = False
@@ -186,7 +197,8 @@ class AccessControl:
             return b""
         user = self._store.users.by_name.get(author.name)
         is_revoked = author.credential > 0 and (user is None or not user.has_credential(author.credential))
-        return b"" if is_revoked else author.name
+        is_expired = user is not None and user.is_expired
+        return b"" if is_revoked or is_expired else author.name
 
     # Signing in
 
@@ -203,19 +215,22 @@ class AccessControl:
             credential = users.sign_in(query.name, query.token)
         else:
             return True  # Everything is allowed, also to programs that still have a token.
-        if credential:
-            caller.author = Author(query.name, credential)
-            self._record("signed in", caller, caller.author)
-        else:
+        is_expired = credential > 0 and users.by_name[query.name].is_expired
+        if is_expired or not credential:
             self._record("sign-in failed", caller, caller.author, user=self._unless_secret(query.name))
-            self._failed_sign_ins.append(caller)
-        return bool(credential)
+            self._failed_sign_ins.append((caller, _USER_EXPIRED if is_expired else _WRONG_TOKEN))
+            return False
+        caller.author = Author(query.name, credential)
+        self.uses.add(caller.author)
+        self._record("signed in", caller, caller.author)
+        return True
 
     def act_as(self, caller: Caller, author: Author) -> None:
         """Give a connection of the gateway the permissions of an S3 client, whose signature the gateway has checked."""
         if author.credential or not self.user_of(caller):
             caller.author = author
         if author.credential and self.user_of(caller):
+            self.uses.add(author)
             self._record("signed in", caller, author)
 
     def record_wrong_signature(self, caller: Caller, name: Name, address: bytes) -> None:
@@ -231,8 +246,8 @@ class AccessControl:
         due = self._older_failed_sign_ins
         self._older_failed_sign_ins = self._failed_sign_ins
         self._failed_sign_ins = []
-        for caller in due:
-            guarded(caller, caller.failed, _WRONG_TOKEN)
+        for caller, error in due:
+            guarded(caller, caller.failed, error)
 
     # Request limits
 
@@ -279,12 +294,16 @@ class AccessControl:
         return self.denial(caller)
 
     def denial(self, caller: Caller) -> Denied:
-        """Return the error for a client that lacks a permission, or whose token has been replaced."""
+        """Return the error for a client that lacks a permission, whose token has been replaced, or who has expired."""
         author = caller.author
-        if author is None or not 0 < author.credential < WITHOUT_USERS:
+        if author is None or author.credential in (NOT_SIGNED_IN, WITHOUT_USERS):
             return DENIED
         user = self._store.users.by_name.get(author.name)
-        return DENIED if user is None or user.has_credential(author.credential) else _WRONG_TOKEN
+        if user is None:
+            return DENIED
+        if author.credential > 0 and not user.has_credential(author.credential):
+            return _WRONG_TOKEN
+        return _USER_EXPIRED if user.is_expired else DENIED
 
     def record(self, caller: Caller, event: str, **details: bytes) -> None:
         """Record what a client has done."""

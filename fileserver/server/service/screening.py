@@ -6,6 +6,8 @@ Theory of operation
     server's store therefore waits for a read barrier instead. If that is still true afterwards, the change is denied
     like a read, which is linearizable. Otherwise it is proposed as usual.
 
+    The exception is a user who replaces their own token or key. A few such attempts a day go to the store.
+
     A repeated request still gets its earlier result, because the store is recent enough to have that.
 
     The store never sees a denied number of ``once``. It refuses a client that doesn't begin with 1, and forgets one
@@ -15,6 +17,7 @@ Theory of operation
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -22,9 +25,11 @@ from typing import Final
 import attrs
 
 from fileserver.model import commands
-from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, Rights
+from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, OWN_REPLACEMENTS_MAX, Rights
 from fileserver.model.commands import Aborted, Command, KeyedId, Proposal, RequestId, Result, name_in
 from fileserver.model.errors import DENIED, Error, OutcomeUnknown
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import DAY_US
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
@@ -32,9 +37,12 @@ from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.scheduler import QUERY_COST, Scheduler
 from fileserver.store.commands.receipts import find_receipt
 from fileserver.store.commands.shortcut import client_key
+from fileserver.store.tables.users import TOO_MANY_REPLACEMENTS
 
 DENIED_CLIENTS_MAX: Final = 1024
 """For each connection. A client of ``once`` is a position in a batch."""
+OWN_ATTEMPTS_MAX: Final = 4 * OWN_REPLACEMENTS_MAX
+"""For each user and day. The store counts only replacements that succeed, and requests may be sent again."""
 _FOR_READERS: Final = frozenset(
     {
         *(commands.Check, commands.CheckPrefix, commands.CheckIdentity, commands.CheckTags),
@@ -82,7 +90,7 @@ class _Introduction:
         self.caller.crashed(error)
 
 
-@attrs.frozen
+@attrs.define
 class Screening:
     """Answers for the store what it would deny anyway."""
 
@@ -90,6 +98,26 @@ class Screening:
     _access: AccessControl
     _scheduler: Scheduler
     _new_batch: Callable[[], ChangeBatch]
+    _day: int = 0
+    _own_attempts: Counter[Name] = attrs.Factory(Counter)
+    """By user, during `_day` of the cluster clock."""
+
+    def admits(self, caller: Caller, proposals: Sequence[Proposal]) -> bool:
+        """Return whether proposals that look hopeless may go to the store, since they replace the caller's secrets."""
+        if not all(self._replaces_own_secret(caller, each) for each in proposals):
+            return False
+        day = self._backend.clock_us() // DAY_US
+        if day != self._day:
+            self._day = day
+            self._own_attempts.clear()
+        user = self._access.user_of(caller)
+        self._own_attempts[user] += len(proposals)
+        return self._own_attempts[user] <= OWN_ATTEMPTS_MAX
+
+    def _replaces_own_secret(self, caller: Caller, proposal: Proposal) -> bool:
+        command = None if proposal.is_transaction else proposal.commands[0]
+        users = self._backend.store.users
+        return isinstance(command, commands.ReplaceSecret) and users.has_current_token(caller.author, command.name)
 
     def deny(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
         """Complete a group of proposals that a read barrier has shown to be hopeless."""
@@ -99,10 +127,12 @@ class Screening:
         caller.tally.changes += len(proposals)
         caller.tally.proposals = proposals
         rights = self._access.rights(caller)
+        are_own = all(self._replaces_own_secret(caller, each) for each in proposals)
         results = []
         for proposal in proposals:
             earlier = self._earlier_result(caller, proposal)
-            results.append(_denial(rights, proposal) if earlier is None else earlier)
+            refusal = TOO_MANY_REPLACEMENTS if are_own else _denial(rights, proposal)
+            results.append(refusal if earlier is None else earlier)
         if self._access.is_audited:
             self._access.audit(caller, proposals, results)
         caller.applied(proposals, results)

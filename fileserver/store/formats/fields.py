@@ -17,12 +17,14 @@ from fileserver.model.commands import (
     DECLARATIONS,
     NOTE_BYTES_MAX,
     Command,
+    Grant,
     ImportFile,
     ImportVersion,
     KeyedId,
     Proposal,
     RequestId,
     SetUser,
+    SetUserWithExpiry,
     StagePiece,
     TransactionCommand,
     content_in,
@@ -39,7 +41,8 @@ from fileserver.model.formats.released.origins import ORIGIN_KEY, is_folded_orig
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
-_TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
+_NEVER_STAGED: Final = {SetUser, SetUserWithExpiry, Grant, StagePiece}
+_TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - _NEVER_STAGED
 match_note: Final = re.compile(rb"[!-~]{1,%d}" % NOTE_BYTES_MAX).fullmatch
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
 

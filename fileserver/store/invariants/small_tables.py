@@ -85,6 +85,8 @@ def check_users(table: UserTable) -> None:
     users = table.by_name.values()
     require_same_order("the users' names", table.names, sorted(table.by_name))
     require_same_order("the admins", sorted(table._admins), sorted(user.name for user in users if _is_admin(user)))
+    expiries = sorted((user.expires_us, user.name) for user in users if user.expires_us and not user.is_expired)
+    require_same_order("the users' expiries", table.expiries, expiries)
     require_equal("the users' digest", table.digest, sum(map(table.fingerprint, users)))
     revoked = table.revoked
     require_equal("the revocations' digest", revoked.digest, sum(map(fingerprint_of, revoked.by_name.values())))

@@ -6,8 +6,8 @@ Theory of operation
     the very log entry that removes the user or replaces the token or key. A replaced secret can also be kept for a
     while, with its credential. It then ends like a file that expires, at one position of the log.
 
-    The first user comes with the user `ANYONE`, who may write everything. So programs keep working while they get their
-    credentials, until an admin removes it.
+    A user who has expired keeps all secrets and permissions, but gets no rights from them. The servers propose each
+    expiry (:mod:`fileserver.server.resources.user_dates`), so that too takes effect at one position of the log.
 
 Invariants
     Either there are no users, and everything is allowed, or there is one who has `ADMIN` for all names.
@@ -16,8 +16,8 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
-from typing import Final
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
 
 import attrs
 from sortedcontainers import SortedList
@@ -34,13 +34,17 @@ from fileserver.model.access.users import (
     BY_CERTIFICATE,
     BY_SERVER,
     NO_RIGHTS,
+    NOT_SIGNED_IN,
     OLD_SECRET_BYTES_MAX,
     OLD_SECRETS_MAX,
     OPERATOR,
+    OWN_REPLACEMENTS_MAX,
+    SETTINGS_BYTES_MAX,
     USER_BYTES_MAX,
     WRITE,
     Author,
     OldSecret,
+    Permission,
     Rights,
     Settings,
     User,
@@ -49,14 +53,32 @@ from fileserver.model.access.users import (
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.fingerprints import fingerprint_of
+from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.names import text_of
-from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
+from fileserver.model.versions import (
+    EMPTY_PERMISSIONS_SINCE,
+    FIRST_USER_SHUTS_OUT_SINCE,
+    REVOCATIONS_RECORDED_SINCE,
+    USER_LIFECYCLE_SINCE,
+)
 from fileserver.store.refused import Refused
 from fileserver.store.tables.revocation_table import RevocationTable
 
 _SHOWN_USERS_MAX: Final = 20
+_WARNING_US: Final = 7 * DAY_US
 _EVERYTHING: Final = b""
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
+TOO_MANY_REPLACEMENTS: Final = Invalid(Reason.TOO_MANY_REPLACEMENTS, (OWN_REPLACEMENTS_MAX,))
+
+
+class Stamp(NamedTuple):
+    """When a secret is set, and by which user. They are unknown before the cluster versions 5 and 12."""
+
+    date_us: int = 0
+    author: Name = b""
+
+
+_NO_STAMP: Final = Stamp()
 
 
 def _is_admin(user: User) -> bool:
@@ -66,6 +88,13 @@ def _is_admin(user: User) -> bool:
 def _next_invites_us(user: User, date_us: int) -> int:
     """Return a value that revokes the user's join tokens, even if the date stands still."""
     return max(date_us, user.invites_since_us + 1)
+
+
+def _with_permissions(user: User, permissions: tuple[Permission, ...], date_us: int) -> User:
+    """Return a user with other permissions. A promotion mustn't revive the join tokens of an earlier term as admin."""
+    is_promoted = date_us and (ADMIN, _EVERYTHING) not in user.permissions and (ADMIN, _EVERYTHING) in permissions
+    since_us = _next_invites_us(user, date_us) if is_promoted else user.invites_since_us
+    return attrs.evolve(user, permissions=permissions, invites_since_us=since_us)
 
 
 @attrs.define(eq=False, repr=False)
@@ -87,6 +116,8 @@ class UserTable:
     names: SortedList = attrs.field(factory=SortedList, init=False)
     awaiting_keys: dict[Name, None] = attrs.field(factory=dict, init=False)
     """The users with `User.awaits_key`."""
+    expiries: SortedList = attrs.field(factory=SortedList, init=False)
+    """The date and the name of each user who has yet to expire."""
     _backup_users: dict[Name, None] = attrs.field(factory=dict, init=False)
     """The users who were given the permission for backups itself."""
     _rights: dict[Name, Rights] = attrs.field(factory=dict, init=False)
@@ -113,6 +144,8 @@ class UserTable:
         key = ANYONE if user is None else name
         rights = self._rights.get(key)
         if rights is None:
+            if user is not None and user.is_expired:
+                return NO_RIGHTS
             anyone = self.by_name.get(ANYONE, _NOBODY)
             rights = self._rights[key] = Rights.of((*anyone.permissions, *(user or _NOBODY).permissions))
         return rights
@@ -124,12 +157,47 @@ class UserTable:
             since_us = self.by_name[ANYONE].invites_since_us if self.by_name else self.last_credential
             yield ANONYMOUS, since_us
         for user in map(self.by_name.__getitem__, self._admins):
+            if user.is_expired:
+                continue
             for credential in filter(None, (BY_CERTIFICATE, *user.credentials)):
                 yield Author(user.name, credential), user.invites_since_us
 
     def first_awaiting_keys(self) -> list[str]:
         """Return some of the `awaiting_keys`, for the status."""
         return [text_of(name) for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
+
+    def expiring_by(self, date_us: int) -> Iterator[User]:
+        """Yield the users who have yet to expire, and are due by a date."""
+        for _, name in takewhile(lambda expiry: expiry[0] <= date_us, self.expiries):
+            yield self.by_name[name]
+
+    def first_expiring(self, date_us: int) -> list[str]:
+        """Return some of the users who expire within a week and were active during the last one, for the status."""
+        active = (user for user in self.expiring_by(date_us + _WARNING_US) if user.active_us)
+        # The recorded date is the day's first use, so the last one may be up to a day later.
+        recent = (user for user in active if user.active_us + DAY_US > date_us - _WARNING_US)
+        return [text_of(user.name) for user in islice(recent, _SHOWN_USERS_MAX)]
+
+    def is_new_use(self, author: Author, date_us: int) -> bool:
+        """Return whether no use of a valid credential is on record for a date's day."""
+        user = self.signed_in(author)
+        return user is not None and user.used_us(author.credential) // DAY_US < date_us // DAY_US
+
+    def signed_in(self, author: Author | None) -> User | None:
+        """Return the user that a client has signed in as, if its credential is still valid."""
+        if author is None or author.credential in (NOT_SIGNED_IN, BY_SERVER):
+            return None
+        user = self.by_name.get(author.name)
+        if user is None or user.is_expired:
+            return None
+        return user if author.credential == BY_CERTIFICATE or user.has_credential(author.credential) else None
+
+    def has_current_token(self, author: Author | None, name: Name) -> bool:
+        """Return whether a client has signed in with this user's current token, and so may replace its secrets."""
+        if author is None or author.name != name or self.cluster_version < USER_LIFECYCLE_SINCE:
+            return False
+        user = self.signed_in(author)
+        return user is not None and author.credential == user.credential
 
     @property
     def has_backup_user(self) -> bool:
@@ -146,13 +214,13 @@ class UserTable:
         return self.by_name.get(name, _NOBODY).requests_per_second
 
     def sign_in(self, name: Name, token: bytes) -> int:
-        """Return the credential of a user with this token; 0 if there is none."""
+        """Return the credential of a user with this token; 0 if there is none. The user may have expired."""
         return credential_of(self.by_name.get(name, _NOBODY), token)
 
-    # Changes. They raise Refused. Their ``date_us`` is 0 before cluster version 5.
+    # Changes. They raise Refused.
 
     def set(
-        self, rights: Rights, name: Name, text: bytes, date_us: int, own_limit: int | None, *, exists: bool
+        self, rights: Rights, name: Name, text: bytes, stamp: Stamp, own_limit: int | None, *, exists: bool
     ) -> None:
         """Add a user with these settings, or change one that exists. Only the admin of a folder has ``own_limit``."""
         old = self.by_name.get(name)
@@ -180,25 +248,56 @@ class UserTable:
             raise Refused(DENIED)  # Also for other users, since the author could act as them.
         token = old.token if settings.token is None else settings.token
         kept = tuple(each for each in old.old_secrets if each.is_key or settings.token is None)
-        is_promoted = date_us and (ADMIN, _EVERYTHING) not in old.permissions and (ADMIN, _EVERYTHING) in permissions
-        since_us = _next_invites_us(old, date_us) if is_promoted else old.invites_since_us
-        user = attrs.evolve(
-            old,
-            credential=credential,
-            token=token,
-            permissions=permissions,
-            requests_per_second=limit,
-            old_secrets=kept,
-            invites_since_us=since_us,
-        )
+        user = attrs.evolve(old, credential=credential, token=token, requests_per_second=limit, old_secrets=kept)
+        user = _with_permissions(user, permissions, stamp.date_us)
         if not self._has_admin_with(name, user):
             raise Refused(Invalid(Reason.NO_ADMIN))
-        if not self.by_name:
+        if not self.by_name and self.cluster_version < FIRST_USER_SHUTS_OUT_SINCE:
             self.put(User(ANYONE, 0, b"", ((WRITE, _EVERYTHING),)))
         self.last_credential = max(self.last_credential, credential)
-        self._change(user, date_us)
+        self._change(user, stamp)
 
-    def set_key(self, rights: Rights, name: Name, key: bytes, date_us: int = 0, *, replaces: bool = True) -> None:
+    def grant(
+        self, rights: Rights, name: Name, listed: Sequence[Permission], date_us: int, *, is_removal: bool
+    ) -> bool:
+        """Add or remove some of a user's permissions. Return whether that has changed anything."""
+        is_new = name == ANYONE and bool(self.by_name) and name not in self.by_name
+        old = User(name, 0, b"", ()) if is_new else self._to_change(rights, name)
+        if not rights.cover(listed):
+            raise Refused(DENIED)
+        if is_removal:
+            removed = {*listed}
+            permissions = tuple(each for each in old.permissions if each not in removed)
+        else:
+            permissions = tuple(dict.fromkeys((*old.permissions, *listed)))
+        if permissions == old.permissions:
+            return False
+        user = _with_permissions(old, permissions, date_us)
+        if not is_removal and len(user.settings) > SETTINGS_BYTES_MAX:
+            raise Refused(Invalid(Reason.TOO_MANY_PERMISSIONS, (SETTINGS_BYTES_MAX,)))
+        if not self._has_admin_with(name, user):
+            raise Refused(Invalid(Reason.NO_ADMIN))
+        self.put(user)
+        return True
+
+    def set_expiry(self, name: Name, expires_us: int, passed_us: int) -> None:
+        """Set the expiry of a user who exists, without any check. ``passed_us`` is the guarded date."""
+        self.put(attrs.evolve(self.by_name[name], expires_us=expires_us, is_expired=0 < expires_us <= passed_us))
+
+    def note_use(self, author: Author, date_us: int) -> None:
+        """Record a use of a credential, unless that is no longer valid or the day is on record."""
+        if not self.is_new_use(author, date_us):
+            return
+        user = attrs.evolve(self.by_name[author.name], active_us=date_us)
+        if author.credential == user.credential:
+            user = attrs.evolve(user, token_used_us=date_us)
+        elif author.credential == user.key_credential:
+            user = attrs.evolve(user, key_used_us=date_us)
+        self.put(user)
+
+    def set_key(
+        self, rights: Rights, name: Name, key: bytes, stamp: Stamp = _NO_STAMP, *, replaces: bool = True
+    ) -> None:
         """Set a user's key; with an empty one, remove it. Unless this ``replaces``, an existing key stays."""
         old = self._to_change(rights, name)
         if key and (name == ANYONE or not is_valid_key(key)):
@@ -210,10 +309,10 @@ class UserTable:
             self.last_credential += 1
             credential = self.last_credential
         kept = tuple(each for each in old.old_secrets if not each.is_key)
-        self._change(attrs.evolve(old, key_credential=credential, key=key, awaits_key=False, old_secrets=kept), date_us)
+        self._change(attrs.evolve(old, key_credential=credential, key=key, awaits_key=False, old_secrets=kept), stamp)
 
     def replace_secret(
-        self, rights: Rights, name: Name, secret: bytes, deadline_us: int, date_us: int, *, is_key: bool
+        self, rights: Rights, name: Name, secret: bytes, deadline_us: int, stamp: Stamp, *, is_key: bool
     ) -> None:
         """Set a token or key. The user's other ones end by the deadline, or at once if that is 0.
 
@@ -239,9 +338,22 @@ class UserTable:
         self.last_credential = max(self.last_credential, credential)
         if is_key:
             user = attrs.evolve(user, awaits_key=False)
-            self._change(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets), date_us)
+            self._change(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets), stamp)
         else:
-            self._change(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets), date_us)
+            self._change(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets), stamp)
+
+    def replace_own_secret(
+        self, name: Name, secret: bytes, deadline_us: int, stamp: Stamp, passed_us: int, *, is_key: bool
+    ) -> None:
+        """Do `replace_secret` for a user who `has_current_token`, but isn't their own admin."""
+        user = self.by_name[name]
+        if is_key and not user.key:
+            raise Refused(DENIED)
+        recent = tuple(each for each in user.own_replacements_us if each > passed_us - DAY_US)
+        if len(recent) >= OWN_REPLACEMENTS_MAX:
+            raise Refused(TOO_MANY_REPLACEMENTS)
+        self.replace_secret(ALL_RIGHTS, name, secret, deadline_us, stamp, is_key=is_key)
+        self.put(attrs.evolve(self.by_name[name], own_replacements_us=(*recent, passed_us)))
 
     def revoke(self, rights: Rights, name: Name, date_us: int) -> None:
         """Revoke a user's key, old secrets and join tokens."""
@@ -269,6 +381,7 @@ class UserTable:
             self.names = SortedList()
             self._admins = {}
             self.awaiting_keys = {}
+            self.expiries = SortedList()
             self._backup_users = {}
             self.digest = 0
             self.size_bytes = 0
@@ -279,6 +392,7 @@ class UserTable:
             raise Refused(Invalid(Reason.NO_ADMIN))
         removed = self.by_name.pop(name)
         self.names.remove(name)
+        self.expiries.discard((removed.expires_us, name))
         self.digest -= self.fingerprint(removed)
         self.size_bytes -= removed.size_bytes
         self._forget(name)
@@ -300,6 +414,7 @@ class UserTable:
         self.size_bytes = new.size_bytes
         self._admins = new._admins
         self.awaiting_keys = new.awaiting_keys
+        self.expiries = new.expiries
         self._backup_users = new._backup_users
         self._rights.clear()
 
@@ -316,11 +431,15 @@ class UserTable:
         """Return whether somebody may do everything after this user has been replaced."""
         return any(each != name for each in self._admins) or (user is not None and _is_admin(user))
 
-    def _change(self, user: User, date_us: int = 0) -> None:
-        """Replace a user. New secrets get this date, and the others keep theirs, also if they have become old ones."""
-        old = self.by_name.get(user.name)
-        dates = dict.fromkeys(old.credentials, 0) | old.dates if old else {}
-        self.put(user.dated(lambda credential: dates.get(credential, date_us)))
+    def _change(self, user: User, stamp: Stamp = _NO_STAMP) -> None:
+        """Replace a user. New secrets get the stamp, and the others keep their dates, also as old secrets."""
+        old = self.by_name.get(user.name, _NOBODY)
+        if user.credential != old.credential:
+            user = attrs.evolve(user, token_set_by=stamp.author if user.token else b"", token_used_us=0)
+        if user.key_credential != old.key_credential:
+            user = attrs.evolve(user, key_set_by=stamp.author if user.key else b"", key_used_us=0)
+        dates = dict.fromkeys(old.credentials, 0) | old.dates
+        self.put(user.dated(lambda credential: dates.get(credential, stamp.date_us)))
 
     def put(self, user: User) -> None:
         """Add or replace a user, without any check."""
@@ -333,9 +452,12 @@ class UserTable:
         else:
             self.digest -= self.fingerprint(old)
             self.size_bytes -= old.size_bytes
+            self.expiries.discard((old.expires_us, old.name))
             if self.cluster_version >= REVOCATIONS_RECORDED_SINCE:
                 self.revoked.note_change(old, user)
         self._forget(user.name)
+        if user.expires_us and not user.is_expired:
+            self.expiries.add((user.expires_us, user.name))
         if user.awaits_key:
             self.awaiting_keys[user.name] = None
         if any(level in (BACKUP, BACKUP_KEYS) for level, _ in user.permissions):

@@ -382,7 +382,12 @@ class FilesModel(ModelState):
             case c.RenameAll() | c.DeleteAll():
                 return renaming.change_folder(self, command)
             case c.SetUser():
-                return self.users.set(command.name, is_new=not command.exists, text=bytes_in(command))
+                return self.users.set(
+                    command.name,
+                    is_new=not command.exists,
+                    text=bytes_in(command),
+                    cluster_version=self.cluster_version,
+                )
             case c.ReplaceSecret():
                 return self.users.replace_token(command.name, self.clock_us + command.keep_seconds * 1_000_000)
             case c.RevokeSecrets():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from fileserver.model.access.users import ANYONE, BY_SERVER, OLD_SECRETS_MAX
 from fileserver.model.errors import Invalid, Reason
+from fileserver.model.versions import FIRST_USER_SHUTS_OUT_SINCE
 
 
 class UsersModel:
@@ -62,14 +63,15 @@ class UsersModel:
         """Return whether a client may change rules and remove kept versions. No admin has a token."""
         return not self.credentials or credential == BY_SERVER
 
-    def set(self, user: bytes, *, is_new: bool, text: bytes) -> int | Invalid:
+    def set(self, user: bytes, *, is_new: bool, text: bytes, cluster_version: int) -> int | Invalid:
         """Add or change a user, and return the outcome."""
+        is_new = is_new or self._is_absent_anyone(user, cluster_version)
         if is_new == (user in self.credentials):
             return Invalid(Reason.USER_EXISTS if is_new else Reason.NO_USER)
         lines = [line.partition(b" ") for line in text.split(b"\n")]
         if not self.credentials and all(word != b"admin" for word, _, _ in lines):
             return Invalid(Reason.NO_ADMIN)
-        if not self.credentials:
+        if not self.credentials and cluster_version < FIRST_USER_SHUTS_OUT_SINCE:
             self.credentials[ANYONE] = 0
             self._writable[ANYONE] = [b""]
         self.credentials.setdefault(user, 0)
@@ -80,6 +82,10 @@ class UsersModel:
         if any(word != b"token" for word, _, _ in lines):
             self._writable[user] = [prefix for word, _, prefix in lines if word in (b"write", b"admin")]
         return 0
+
+    def _is_absent_anyone(self, user: bytes, cluster_version: int) -> bool:
+        is_absent = user == ANYONE and bool(self.credentials) and user not in self.credentials
+        return is_absent and cluster_version >= FIRST_USER_SHUTS_OUT_SINCE
 
     def remove(self, user: bytes) -> int | Invalid:
         """Remove a user, and return the outcome."""

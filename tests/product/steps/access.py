@@ -112,9 +112,9 @@ def overlap_and_revoke(world, whose, how):
         world.manage("users", kind, "anna", "--keep-old", "1h", into=files / f"anna.{kind}")
     require(len(working := _working_secrets(world, name)) == 4, f"only these secrets work: {working}")
     if (how, whose) == ("http", "anna"):
-        _manage_over_http(world, "revoke", "request", "POST", "/users/anna/revoke")
+        _manage_over_http(world, "revoke", "request", "POST", "/users/anna/revoke?keys=true")
     else:
-        world.manage("users", "revoke", whose)
+        world.manage("users", "revoke", whose, "--keys")
     require((working := _working_secrets(world, name)) == {"token"}, f"after a revocation, these work: {working}")
     for user in ("anna", "admin") if whose == "--all" else ("anna",):
         world.manage("users", "key", user, into=files / f"{user}.key")

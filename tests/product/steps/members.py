@@ -113,7 +113,7 @@ def join_with_ended_invitation(world, ending):
     elif ending == "token":
         world.manage("users", "token", "anna", on=main, into=main.directory / "anna.token")
     elif ending == "secrets":
-        world.manage("users", "revoke", "anna", on=main)
+        world.manage("users", "revoke", "anna", "--keys", on=main)
         world.manage("users", "key", "anna", on=main, into=main.directory / "anna.key")
     else:
         world.manage("users", "change", "anna", "--read", "elsewhere/", on=main)

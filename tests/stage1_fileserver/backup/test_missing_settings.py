@@ -108,11 +108,12 @@ def test_public_names_and_settings_without_a_comparison_of_their_own_are_named()
         set_name(source, "expired.test")
         set_name(target, "expired.test", expires_us=1)
         set_name(source, "absent.test")
-        source.users.change("crawler", requests_per_second=5)
+        source.users.change("crawler", requests_per_second=5, expires="90d")
         token = source.users.add("reader", read=["shop/"])
         target.users.add("reader", read=["shop/"])
         run(source.session.call_idempotent([RestrictMembers(True)]))
-        expired, absent, limit, restriction = missing()
+        expired, absent, expiry, limit, restriction = missing()
+        assert "users change --expires" in expiry
         assert ("domain expired.test" in expired, "domain absent.test" in absent) == (True, True)
         assert "requests_per_second of user 'crawler'" in limit
         assert "members restrict" in restriction
@@ -121,6 +122,6 @@ def test_public_names_and_settings_without_a_comparison_of_their_own_are_named()
 
         for name in ("expired.test", "absent.test"):
             set_name(target, name)
-        target.users.change("crawler", requests_per_second=9)
+        target.users.change("crawler", requests_per_second=9, expires="90d")
         run(target.session.call_idempotent([RestrictMembers(True)]))
         assert not missing()

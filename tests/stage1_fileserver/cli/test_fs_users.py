@@ -24,7 +24,7 @@ def root(fs: Run, alone: Address) -> Iterator[str]:
     """The token of the first user. At the end, there are no users again."""
     done = fs("users", "add", "root", "--admin", "")
     assert done.returncode == 0
-    assert done.stderr.startswith(b"everybody can still read and write all files")
+    assert not done.stderr
     token = done.stdout.decode().strip()
     yield token
     with Client([alone], auth=("root", token)) as client:
@@ -85,12 +85,6 @@ def test_only_somebody_who_is_not_signed_in_is_told_to_sign_in(fs: Run, fs_as: R
     for command in (("write", "x", "1"), ("read", "x"), ("put", tmp_path / "large", "x")):
         assert one_line(fs_as("anna", anna, *command)).endswith("that you don't have: ask an admin for it")
     assert "sign in" in one_line(fs("write", "x", "1"))
-
-
-def test_revoke_says_what_still_works(fs_as: Run, root: str) -> None:
-    assert "current tokens and client certificates still work" in one_line(
-        fs_as("root", root, "users", "revoke", "root")
-    )
 
 
 def test_odd_users_neither_break_nor_disguise_the_list(fs_as: Run, root: str, alone: Address) -> None:

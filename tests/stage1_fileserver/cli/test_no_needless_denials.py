@@ -126,6 +126,10 @@ users change helper --write teams/red/
 users set helper --write teams/red/in/
 users token helper
 users key helper
+users grant helper --read teams/red/sub/
+users grant helper --remove --read teams/red/sub/
+users change helper --expires 90d
+users --path teams/red/a
 users revoke helper
 users remove helper
 quota

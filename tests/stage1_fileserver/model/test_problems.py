@@ -107,6 +107,7 @@ CASES = [
     ({"standbys": [{"address": "b:1", "filling_seconds": 301}]}, "standby_behind", "at b:1 is still incomplete"),
     (backup(None) | {"last_restore": "2030-01-02T11:59:00.000000Z"}, "backup_old", "no backup since the restore"),
     (backup(None) | {"backup_user_since": "2030-01-02T11:59:00.000000Z"}, "backup_old", "no backup has succeeded"),
+    ({"users_expiring": ["anna"]}, "users_expiring", "expire within a week"),
     ({"users_awaiting_keys": ["shop"]}, "keys_missing", "no S3 key since the restore"),
     (backup("2030-01-02T11:59:00.000000Z"), "backup_old", "of 2030-01-02 11:59 UTC, is more than 24 hours old"),
     (versions(3, 4, 3), "upgrade_unfinished", "an older release runs on servers 1, 3"),

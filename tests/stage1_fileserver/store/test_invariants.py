@@ -31,7 +31,7 @@ from fileserver.store.tables.lock_table import Held, Lease, LockTable
 from fileserver.store.tables.multipart_table import MultipartTable
 from fileserver.store.tables.quota_table import QuotaTable
 from fileserver.store.tables.staging_table import StagingTable
-from fileserver.store.tables.users import UserTable
+from fileserver.store.tables.users import Stamp, UserTable
 from tests.support.store.commands import (
     MAX_FILE_BYTES,
     SECOND_US,
@@ -77,7 +77,7 @@ def busy_store():
     store.locks.put_lease(b"mount", Lease(b"", 2 * SECOND_US))
     store.users.put(user_from(b"root", 0, b"admin \n"))
     for key in (b"a" * 20, b"b" * 20):
-        store.users.replace_secret(ALL_RIGHTS, b"root", key, SECOND_US, 0, is_key=True)
+        store.users.replace_secret(ALL_RIGHTS, b"root", key, SECOND_US, Stamp(), is_key=True)
     store.users.rights(None)
     return store
 

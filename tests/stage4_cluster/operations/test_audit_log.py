@@ -51,7 +51,7 @@ async def test_all_servers_say_who_changed_what(make_cluster: MakeCluster, monke
         root.users.remove("anna")
     monkeypatch.setenv("QUINTET_TOKEN", token)
     fs = "fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "--user", "root"
-    assert run_program(*fs, "users", "revoke", "--all").returncode == 0
+    assert run_program(*fs, "users", "revoke", "--all", "--keys").returncode == 0
     assert run_program(*fs, "members", "add", "--no-vote", 7, "127.0.0.1:7").returncode == 0
     with client_of(cluster, 1, auth=("root", token)) as root:
         root.users.add("last", read=["a*"])

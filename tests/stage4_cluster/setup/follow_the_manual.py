@@ -203,7 +203,7 @@ def main(place: Path) -> None:
     )
     remaining[0].run("sudo quintet-fs members remove 3", {"3": "6"})
     remaining[0].run("sudo quintet-fs members restrict")
-    laptop.run("quintet-fs users revoke --all")
+    laptop.run("quintet-fs users revoke --all --keys")
     wait_for_voters(laptop, 2, 3, 4, 5)
     sys.stdout.write("a stolen machine is locked out\n")
 

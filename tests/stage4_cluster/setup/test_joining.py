@@ -140,7 +140,7 @@ def test_revoking_a_user_ends_only_that_users_join_tokens(single):
         assert "has since lost a secret" in refusal(single, earlier)
         for text in (admins, later):
             assert "isn't a member" in refusal(single, text, "--replace", "9")  # The token has been accepted.
-        assert single.fs(first, "users", "revoke", "--all").returncode == 0
+        assert single.fs(first, "users", "revoke", "--all", "--keys").returncode == 0
         for text in (admins, later):
             assert "was revoked" in refusal(single, text)
         admin.users.remove("dora")

@@ -30,7 +30,9 @@ from fileserver.model.health.status import HIDDEN, RuleGrowth, ServerStatus
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
 CATCH_UP_SECONDS: Final = 3.0
-_WITH_HIDDEN_NAMES: Final = frozenset({"tls_policy_broken", "versions_growing", "keys_missing", "webhook_behind"})
+_WITH_HIDDEN_NAMES: Final = frozenset(
+    {"tls_policy_broken", "versions_growing", "keys_missing", "users_expiring", "webhook_behind"}
+)
 _SIGNIFICANT_SHARE: Final = 1 / 10
 
 
@@ -98,6 +100,9 @@ def _with_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
     users = status.users_awaiting_keys
     if users and HIDDEN not in users:
         warnings.append(f"these users need an S3 key: {', '.join(users)}")
+    expiring = status.users_expiring
+    if expiring and HIDDEN not in expiring:
+        warnings.append(f"these users expire within a week: {', '.join(expiring)}")
     return attrs.evolve(verdict, warnings=warnings)
 
 

@@ -13,26 +13,30 @@ from typing import Any, Final
 import click
 
 from fileserver.cli.common import PathOption, PlainNumber, fail, warn
-from fileserver.cli.fs_commands.admin.prefixes import shown_prefix, visible_name
-from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.admin.user_table import print_users, shown_public
+from fileserver.cli.fs_commands.arguments import ExistingName, SettingPrefix
+from fileserver.cli.fs_commands.confirmation import YES, confirm_loss
 from fileserver.cli.fs_commands.connection import ClusterAccess, secret_of
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.outcome import CHANGED_JSON
-from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
+from fileserver.client.access.expiries import parse_expiry
+from fileserver.client.access.grants import grant_permissions
 from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
-from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import explicit_permissions, requested_permissions
-from fileserver.client.arguments import encode_client
+from fileserver.client.access.user_listing import UserListing, list_readers, list_users
+from fileserver.client.access.users import explicit_permissions, requested_permissions, revoke_secrets, rights_of
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.access.users import ANYONE, BACKUP_LEVELS, LEVELS, Permission
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import text_of
 from fileserver.model.s3.buckets import bucket_of
+from fileserver.model.versions import FIRST_USER_SHUTS_OUT_SINCE
 
 _ANYONE: Final = ANYONE.decode()
 _FOR_BACKUPS: Final = ("backup", "backup_keys")
@@ -60,11 +64,11 @@ _KEEP_OLD: Final = click.option(
 
 
 def _prefixes(level: str, meaning: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    return click.option(
+    return SettingPrefix().option(
         f"--{level}",
+        level,
         multiple=True,
         metavar="PREFIX",
-        shell_complete=complete_name,
         help=f"Let the user {meaning} files whose names begin with PREFIX.",
     )
 
@@ -83,28 +87,36 @@ def _permissions(command: Callable[..., None]) -> Any:
         metavar="N",
         help="Rate limit, in requests per second per server; 0 means unlimited.",
     )
+    @click.option(
+        "--expires",
+        metavar="WHEN",
+        help="Lock the user out at a date, or after a time such as 90d. 'never' removes the expiry.",
+    )
     @wraps(command)
-    def with_permissions(*arguments: Any, requests: int | None, **others: Any) -> None:
+    def with_permissions(*arguments: Any, requests: int | None, expires: str | None, **others: Any) -> None:
         given = {level: others.pop(level) for level in ("read", "write", "admin")}
         permissions: dict[str, Any] = {level: [*map(os.fsencode, prefixes)] for level, prefixes in given.items()}
         permissions |= {level: others.pop(level) for level in _FOR_BACKUPS}
         if requests is not None:
             permissions["requests_per_second"] = requests
-        cluster: ClusterAccess = click.get_current_context().obj
-        cluster.refuse_ambiguous(*given["read"], *given["write"], *given["admin"])
+        if expires is not None:
+            permissions["expires"] = expires
         command(*arguments, permissions=permissions, **others)
 
     return with_permissions
 
 
-def _shown_public(level: str, prefix: bytes) -> str:
-    return visible_name(prefix) if level == "get-file" else shown_prefix(prefix)
-
-
 @click.group(invoke_without_command=True)
+@ExistingName(may_be_top=True).option(
+    "--path",
+    "path",
+    ClusterAccess.act_as_admin,
+    metavar="PATH",
+    help="List only those who can read this file or folder.",
+)
 @JSON
 @click.pass_obj
-def users(cluster: ClusterAccess, as_json: bool) -> None:
+def users(cluster: ClusterAccess, path: bytes | None, as_json: bool) -> None:
     """List or manage users, their permissions and their secrets.
 
     PREFIX is a folder such as conf/, or '' for all files. 'conf*' covers every path that begins with conf, including
@@ -116,45 +128,37 @@ def users(cluster: ClusterAccess, as_json: bool) -> None:
     own machine if you can read its files.
     """
     cluster.act_as_admin()
-    if click.get_current_context().invoked_subcommand is None:
-        with cluster.connected() as client:
-            _list_users(client, as_json)
+    if subcommand := click.get_current_context().invoked_subcommand:
+        if path is not None:
+            raise click.UsageError(f"--path only selects what is listed, so it can't be combined with {subcommand}")
+        return
+    with cluster.connected() as client:
+        if path is None:
+            _list_users(client, as_json=as_json)
+        else:
+            _list_readers(client, path, as_json=as_json)
 
 
-def _list_users(client: Client, as_json: bool) -> None:
+def _list_users(client: Client, *, as_json: bool) -> None:
     listing = run(list_users(client.session))
     if is_terminal(sys.stdout) and not listing.users:
         click.echo("there are no users: everybody may do everything", err=True)
+    _print(listing, as_json=as_json)
+
+
+def _list_readers(client: Client, name: bytes, *, as_json: bool) -> None:
+    listing = run(list_readers(client.session, name))
+    _print(listing, as_json=as_json, with_secrets=False)
+    if not run(rights_of(client.session))["is_admin"]:
+        fail("this list has only the users that you manage: ask an admin of all files for the rest", Exit.PARTLY_DONE)
+
+
+def _print(listing: UserListing, *, as_json: bool, with_secrets: bool = True) -> None:
     if as_json:
         for row in listing.as_json():
             print_json(**row)
-        return
-    for user in listing.users:
-        name = one_line(user.name, sys.stdout)
-        for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
-            for prefix in prefixes:
-                print(name, level, shown_prefix(prefix))
-        if user.backup:
-            print(name, "backup-keys" if user.backup_keys else "backup")
-        if user.requests_per_second:
-            print(name, "requests", user.requests_per_second)
-        if own := listing.secrets.get(user.name):
-            _print_secrets(name, own, has_token=user.has_token)
-    for level, prefix in listing.public:
-        print(_ANYONE, level, _shown_public(level, prefix))
-
-
-def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
-    if has_token:
-        print(name, "token set", own["token_set"] or "unknown")
-    if own["has_key"]:
-        print(name, "key set", own["key_set"] or "unknown")
-    for old in own["old_secrets"]:
-        print(name, f"old-{old['kind']}", "set", old["set"] or "unknown", "ends", old["ends"])
-    if tokens := own["join_tokens"]:
-        date = tokens["made_after"]
-        condition = f" if made after {date}" if date else ""
-        print(name, f"join-tokens may be valid{condition}")
+    else:
+        print_users(listing, with_secrets=with_secrets)
 
 
 @users.command()
@@ -166,8 +170,8 @@ def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
 def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, permissions: dict[str, Any]) -> None:
     """Add a user, and print the token, which can't be shown again.
 
-    The first user must be an admin of all files. Adding it also creates the user "anyone". Until you remove "anyone",
-    all files can be read and written without signing in, also from other machines.
+    The first user must be an admin of all files. From then on, every client has to sign in, unless you give
+    permissions to the user "anyone".
 
     With --from, nothing is printed, and the command also succeeds if the user already exists with the same token and
     permissions.
@@ -177,6 +181,7 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     with cluster.connected() as client:
         try:
             is_first = _check_first_user(client, name, permissions)
+            cluster_version = _cluster_version(client) if is_first else 0
             token = client.users.add(name, has_token=has_token, token=chosen, **permissions)
         except BadRequestError as error:
             # Whoever has added the first user without signing in is denied the second time.
@@ -191,7 +196,7 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     if token and chosen is None:
         print(token)
     if is_first:
-        warn(_STILL_OPEN)
+        _tell_of_first_user(cluster_version)
 
 
 def _chosen_token(file: str | None, *, certificate: bool) -> str | None:
@@ -207,6 +212,17 @@ def _check_first_user(client: Client, name: str, permissions: dict[str, Any]) ->
         how = f"quintet-fs users add {shlex.quote(name)} --admin ''"
         fail(f"the first user has to be an admin of all files: {how}")
     return is_first
+
+
+def _cluster_version(client: Client) -> int:
+    return ServerStatus.parse(client.status()).cluster_version
+
+
+def _tell_of_first_user(cluster_version: int) -> None:
+    if cluster_version < FIRST_USER_SHUTS_OUT_SINCE:
+        warn(_STILL_OPEN)
+    elif is_terminal(sys.stderr):
+        warn("from now on, every client has to sign in; to do that yourself, run quintet-fs login")
 
 
 @users.command("set")
@@ -236,6 +252,8 @@ def set_user(
 
     --from sets the token, and --key-from the S3 key. Secrets that you omit stay as they are, and revoked ones are
     refused. A new user without --from gets a random token, which is printed once. If nothing differs, nothing changes.
+
+    Without --expires, the expiry stays. A time such as 90d applies only to a user who has no expiry yet.
     """
     if file == key_file == "-":
         raise click.UsageError("only one of --from and --key-from can read standard input; use a file for the other")
@@ -243,6 +261,7 @@ def set_user(
     chosen_key = secret_of("--key-from", key_file)
     with cluster.connected() as client:
         is_first = _check_first_user(client, name, permissions)
+        cluster_version = _cluster_version(client) if is_first else 0
         wanted = WantedUser(
             name,
             _as_stored(client, name, permissions),
@@ -250,6 +269,7 @@ def set_user(
             has_token=not certificate and name != _ANYONE,
             token=chosen,
             key=chosen_key,
+            expiry=parse_expiry(permissions["expires"]) if "expires" in permissions else None,
         )
         plan = run(plan_user(client.session, wanted, cluster.user))
         for command in plan.commands:
@@ -268,7 +288,7 @@ def set_user(
     elif generated:
         print(plan.new_token)
     if is_first:
-        warn(_STILL_OPEN)
+        _tell_of_first_user(cluster_version)
 
 
 def _as_stored(client: Client, name: str, permissions: dict[str, Any]) -> tuple[Permission, ...]:
@@ -300,9 +320,12 @@ def _exists_already(cluster: ClusterAccess, name: str, token: str, permissions: 
 @_permissions
 @click.pass_obj
 def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> None:
-    """Replace the permissions of a user, and list those that were removed. The token stays the same."""
-    if not any(permissions.values()) and "requests_per_second" not in permissions:
-        raise click.UsageError("say what the user may do, with --read, --write, --admin, --backup or --requests")
+    """Replace the permissions of a user, and list those that were removed. The token stays the same.
+
+    With only --requests or --expires, the permissions stay too. To add or remove single ones, use "users grant".
+    """
+    if not any(permissions.values()) and not permissions.keys() & {"requests_per_second", "expires"}:
+        raise click.UsageError("say what to change, with --read, --write, --admin, --backup, --requests or --expires")
     with cluster.connected() as client:
         warnings = []
         removed = []
@@ -315,6 +338,33 @@ def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> No
         warn(f"removed from {name}: {' '.join(map(_as_option, removed))}")
     for warning in warnings:
         warn(f"warning: {warning}")
+
+
+@users.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@_prefixes("read", "read")
+@_prefixes("write", "read and write")
+@_prefixes("admin", "read and write, and manage the users of,")
+@click.option("--remove", "is_removal", is_flag=True, help="Take these permissions away instead.")
+@CHANGED_JSON
+@click.pass_obj
+def grant(
+    cluster: ClusterAccess, /, names: tuple[str, ...], is_removal: bool, as_json: bool, **levels: tuple[str, ...]
+) -> None:
+    """Give users more permissions, and leave their others as they are. If nothing differs, nothing changes."""
+    given = [levels[level.decode()] for level in LEVELS]
+    if not any(given):
+        raise click.UsageError("name the permissions, with --read, --write or --admin")
+    with cluster.connected() as client:
+        prefixes = [[*map(os.fsencode, each)] for each in given]
+        typed = requested_permissions(*prefixes, backup=False, backup_keys=False)
+        granted = run(grant_permissions(client.session, names, typed, is_removal=is_removal))
+    for warning in granted.warnings:
+        warn(f"warning: {warning}")
+    for name, permission in granted.remaining:
+        warn(f"warning: {text_of(name)} still has that access through {_as_option(permission)}")
+    if as_json:
+        print_json(changed=granted.has_changed)
 
 
 def _as_option(permission: Permission) -> str:
@@ -331,6 +381,8 @@ def _as_option(permission: Permission) -> str:
 @click.pass_obj
 def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) -> None:
     """Generate a new token for a user. Without --keep-old, the old one stops working at once.
+
+    You can replace your own token without being an admin.
 
     With --from, nothing is printed, and running the command again signs nobody out.
     """
@@ -362,6 +414,8 @@ def _update_own_login(cluster: ClusterAccess, name: str, new: str) -> None:
 def key(cluster: ClusterAccess, name: str, is_none: bool, keep_old: int, file: str | None) -> None:
     """Generate a new S3 secret key. The access key is NAME. Without --keep-old, the old key stops working at once.
 
+    If you have a key, you can replace it without being an admin.
+
     With --from, nothing is printed, and running the command again changes nothing.
     """
     if is_none and (keep_old or file is not None):
@@ -378,17 +432,33 @@ def key(cluster: ClusterAccess, name: str, is_none: bool, keep_old: int, file: s
 
 @users.command()
 @click.argument("name", required=False)
-@click.option(
-    "--all", "all_users", is_flag=True, help="Revoke them for all users, including the operator's join tokens."
-)
+@click.option("--keys", "only_keys", is_flag=True, help="Leave the token valid, and revoke everything else.")
+@click.option("--all", "all_users", is_flag=True, help="With --keys: do this for all users, and for the operator.")
+@YES
 @click.pass_obj
-def revoke(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
-    """Revoke a user's S3 key, share links, overlapping secrets and join tokens. The current token stays valid."""
+def revoke(cluster: ClusterAccess, name: str | None, only_keys: bool, all_users: bool, yes: bool) -> None:
+    """Revoke a user's token, S3 key, share links, overlapping secrets and join tokens.
+
+    The permissions stay, so "users token" lets the user back in.
+    """
     if all_users is (name is not None) or name == "*":
-        raise click.UsageError("name a user, or use --all")
+        raise click.UsageError("name a user, or use --all --keys")
+    if all_users and not only_keys:
+        raise click.UsageError("--all needs --keys, because nobody could sign in if all tokens were revoked")
     with cluster.connected() as client:
-        run(client.session.call(Proposal((RevokeSecrets(b"" if name is None else encode_client(name)),))))
-    warn("revoked; current tokens and client certificates still work, and so do machines that have already joined")
+        if name is None:
+            run(client.session.call(Proposal((RevokeSecrets(b""),))))
+            return
+        is_own = not only_keys and name == run(rights_of(client.session))["user"]
+        if is_own:
+            loss = "this revokes your own token, so another admin or the operator has to let you back in"
+            confirm_loss(loss, "Revoke it?", yes=yes, remedy="add --keys to keep the token")
+        run(revoke_secrets(client.session, name, with_token=not only_keys, is_own=is_own))
+    if not only_keys:
+        warn(
+            f"the token of {name} and all other secrets are revoked, but a client certificate would still work; "
+            f"quintet-fs users token {shlex.quote(name)} lets the user back in"
+        )
 
 
 @users.command()
@@ -419,26 +489,28 @@ def _remove_all(client: Client) -> bool:
 
 
 def _remove(client: Client, name: str, *, if_exists: bool) -> bool:
-    if name == _ANYONE:
-        _warn_of_public_files(client)
+    listing = run(list_users(client.session))
+    is_listed = any(user.name == name for user in listing.users)
     try:
         client.users.remove(name)
     except BadRequestError as error:
         # The list also works between installing this release and restarting the server, when errors have no codes.
-        is_permitted = not isinstance(error, DeniedError)
-        if if_exists and is_permitted and name not in {user.name for user in client.users.list()}:
+        if if_exists and not is_listed and not isinstance(error, DeniedError):
             return False
         raise
-    return True
+    if name == _ANYONE:
+        _warn_of_public_files(listing)
+    if others := listing.secrets_set_by(name):
+        advice = "replace them with quintet-fs users token and quintet-fs users key"
+        warn(f"warning: {name} has set the current secrets of {', '.join(others)}, and may still know them: {advice}")
+    return is_listed
 
 
-def _warn_of_public_files(client: Client) -> None:
+def _warn_of_public_files(listing: UserListing) -> None:
     """Warn that buckets' policies, although listed under anyone, stay when that user is removed."""
-    with suppress(DeniedError):
-        by_bucket: dict[bytes, set[str]] = {}
-        for level, prefix in client.users.public():
-            by_bucket.setdefault(bucket_of(prefix), set()).add(_shown_public(level, prefix))
-        for prefixes in by_bucket.values():
-            others = f", like {len(prefixes) - 1:,} more in that bucket," if len(prefixes) > 1 else ""
-            first = min(prefixes)
-            warn(f"warning: {first} stays public{others} until you delete its bucket's policy with an S3 client")
+    by_bucket: dict[bytes, set[str]] = {}
+    for level, prefix in listing.public:
+        by_bucket.setdefault(bucket_of(prefix), set()).add(shown_public(level, prefix))
+    for prefixes in by_bucket.values():
+        others = f", like {len(prefixes) - 1:,} more in that bucket," if len(prefixes) > 1 else ""
+        warn(f"warning: {min(prefixes)} stays public{others} until you delete its bucket's policy with an S3 client")

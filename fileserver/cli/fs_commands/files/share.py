@@ -68,7 +68,7 @@ def share(cluster: ClusterAccess, name: bytes, expires: int, endpoint: str | Non
 
 
 def _tell_of_key(user: str) -> None:
-    revoke = f"quintet-fs users revoke {shlex.quote(user)}"
+    revoke = f"quintet-fs users revoke {shlex.quote(user)} --keys"
     warn(f"this has created an S3 key with all permissions of {user}; {revoke} revokes it and its links")
 
 

@@ -124,6 +124,12 @@ _PREFIXES: Final[Json] = {
 }
 _GRANTS: Final[Json] = {"read": _PREFIXES, "write": _PREFIXES, "admin": _PREFIXES}
 _SET_DATE: Final[Json] = {**_MODIFIED, "description": "when the secret was set; null if unknown, or if there is none"}
+_USE_DATE: Final[Json] = {**_MODIFIED, "description": "the last use, accurate to a day; null if none is on record"}
+_SETTER: Final[Json] = {"type": ["string", "null"], "description": "the user who set the secret; null if unknown"}
+_EXPIRES: Final[Json] = {
+    "type": ["string", "null"],
+    "description": "a date, a time from now such as `90d`, or `never` or null; without this field, the expiry stays",
+}
 _OLD_SECRET: Final = _object({"kind": {**_TEXT, "enum": ["key", "token"]}, "set": _SET_DATE, "ends": _DATE})
 _USER: Final = _object(
     {
@@ -136,6 +142,12 @@ _USER: Final = _object(
     },
     token_set=_SET_DATE,
     key_set=_SET_DATE,
+    token_used=_USE_DATE,
+    key_used=_USE_DATE,
+    token_set_by=_SETTER,
+    key_set_by=_SETTER,
+    expires={**_MODIFIED, "description": "from when the user can't sign in; null for never"},
+    is_expired={**_BOOLEAN, "description": "whether that date has come"},
     backup={**_BOOLEAN, "description": "the user may take backups"},
     backup_keys={**_BOOLEAN, "description": "those backups may contain the S3 keys"},
 )
@@ -253,6 +265,7 @@ _PROBLEMS: Final[Json] = {
     "507": _problem("A quota would be exceeded."),
 }
 _NO_USER: Final = _problem("There is no such user.")
+_TOO_OFTEN: Final = _problem("The user has replaced their own secrets too often today.")
 _LAST_ADMIN: Final = _problem("Nobody would be an admin of all files.")
 
 
@@ -368,6 +381,7 @@ _PARAMETERS: Final[Json] = {
     "listed_until": _query("until", "The last change; by default the latest.", _WHEN_OR_AGE),
     "change_limit": _query("limit", "How many changes to return at most.", _WHOLE),
     "skip_changed": _query("skip_changed", "Leave the files alone that are in the way, and do the rest.", _BOOLEAN),
+    "keys": _query("keys", "Leave the token valid.", _BOOLEAN),
     "allow_loss": _query("allow_loss", "Go ahead even if something would be lost for good.", _BOOLEAN),
     "undo_dry_run": _query("dry_run", "Change nothing, and return the `plan`.", _BOOLEAN),
     "purged_version": _required("version", "A kept version, or `all`.", {**_TEXT, "pattern": "^([0-9]{1,18}|all)$"}),
@@ -711,7 +725,7 @@ _OPERATIONS: Final[Json] = {
         {"200": _ok("The users, by name.", _list_of("users", "User", {}))},
     ),
     "PUT /users/{user} setUser": _operation(
-        "Create a user, or replace its permissions",
+        "Create a user, or replace its permissions or its expiry",
         {
             "200": _ok(
                 "Replaced, including any for backups. Secrets and the rate limit stay.", _json(_object(_WARNINGS))
@@ -728,18 +742,24 @@ _OPERATIONS: Final[Json] = {
     ),
     "POST /users/{user}/key newKey": _operation(
         "Replace a user's S3 key",
-        {"200": _ok("The key, which can't be shown again.", _json(_S3_SETTINGS)), "404": _NO_USER},
+        {"200": _ok("The key, which can't be shown again.", _json(_S3_SETTINGS)), "404": _NO_USER, "429": _TOO_OFTEN},
         "504",
     ),
     "POST /users/{user}/token newToken": _operation(
         "Replace a user's token",
-        {"200": _ok("The token, which can't be shown again.", _json(_object({"token": _TEXT}))), "404": _NO_USER},
+        {
+            "200": _ok("The token, which can't be shown again.", _json(_object({"token": _TEXT}))),
+            "404": _NO_USER,
+            "429": _TOO_OFTEN,
+        },
         "504",
     ),
     "POST /users/{user}/revoke revokeSecrets": _operation(
-        "Revoke a user's S3 key, share links, overlapping secrets and join tokens",
-        {"204": _empty("Revoked. The current token stays valid."), "404": _NO_USER},
+        "Revoke a user's token, S3 key, share links, overlapping secrets and join tokens",
+        {"204": _empty("Revoked. The permissions stay. Your own token needs `allow_loss`."), "404": _NO_USER},
         "504",
+        parameters=("keys", "allow_loss"),
+        requestBody={"required": False, "content": _json(_object({}, keys=_BOOLEAN))},
     ),
     "GET /log listChanges": _operation(
         "List changes from the history and from kept versions, oldest first",
@@ -911,7 +931,12 @@ DESCRIPTION: Final[Json] = {
             "Version": _VERSION,
             "Rule": _RULE,
             "User": _USER,
-            "Permissions": {"type": "object", "properties": _GRANTS, "minProperties": 1, "additionalProperties": False},
+            "Permissions": {
+                "type": "object",
+                "properties": {**_GRANTS, "expires": _EXPIRES},
+                "minProperties": 1,
+                "additionalProperties": False,
+            },
             "Change": _CHANGE,
             "Server": _SERVER,
             "Period": _object({"prefix": _TEXT, "since": _TEXT, "until": _TEXT}, by=_TEXT),

@@ -4,28 +4,31 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
+from fileserver.client.access.expiries import NEVER, Expiry, parse_expiry
 from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import AsyncUsers, explicit_permissions
+from fileserver.client.access.users import AsyncUsers, explicit_permissions, revoke_secrets, rights_of
 from fileserver.client.arguments import encode_any_name, encode_client
-from fileserver.client.errors import BadRequestError
+from fileserver.client.errors import BadRequestError, DataLossError
 from fileserver.client.session import status_in
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import bodies
-from fileserver.gateway.rest.arguments import own_host, parameters
+from fileserver.gateway.rest.arguments import own_host, parameters, switch
+from fileserver.gateway.rest.request_rules import PLACEHOLDERS
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem, problem_with
 from fileserver.model.access.users import ANYONE, LEVELS, Permission
-from fileserver.model.commands import RevokeSecrets
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetStatus
 from fileserver.model.s3.links import Endpoint
+from fileserver.model.versions import FIRST_USER_SHUTS_OUT_SINCE
 
 _ROUTE: Final = "/users/*"
 _FIELDS: Final = {level.decode(): level for level in LEVELS}
@@ -48,13 +51,19 @@ async def list_all(request: Request, upstream: Upstream) -> Response:
 
 
 async def put(request: Request, upstream: Upstream) -> Response:
-    """Create a user, or replace its permissions."""
+    """Create a user, or replace its permissions and its expiry."""
     name = _name(request)
     must_exist = _must_exist(request)
-    permissions = await explicit_permissions(upstream, name, await _receive_permissions(request))
-    plan = await _set_permissions(upstream, name, permissions, must_exist)
+    typed, expiry = await _receive_settings(request)
+    permissions = None if typed is None else await explicit_permissions(upstream, name, typed)
+    if permissions is None and must_exist is False:
+        raise Problem(HTTPStatus.BAD_REQUEST, f"a new user needs at least one of the lists in {_EXAMPLE}")
+    plan = await _set_permissions(upstream, name, permissions, expiry, must_exist)
     warnings = [*plan.warnings]
-    if plan.adds_first_user:
+    if (
+        plan.adds_first_user
+        and status_in(await upstream.call(GetStatus())).cluster_version < FIRST_USER_SHUTS_OUT_SINCE
+    ):
         warnings.append(_STILL_OPEN)
     token = {"token": plan.new_token} if plan.new_token else {}
     response = json_response({**token, "warnings": warnings}, "no-store")
@@ -86,14 +95,31 @@ async def new_key(request: Request, upstream: Upstream) -> Response:
 
 
 async def revoke(request: Request, upstream: Upstream) -> Response:
-    """Revoke a user's S3 key, share links, overlapping secrets and join tokens."""
-    await upstream.change(RevokeSecrets(encode_client(_name(request))))
+    """Revoke all of a user's secrets, or all but the token."""
+    name = _name(request, "keys", "allow_loss")
+    given = parameters(request, "keys", "allow_loss")
+    only_keys = await _receive_keys(request) or switch(given, "keys")
+    is_own = not only_keys and name == (await rights_of(upstream))["user"]
+    if is_own and not switch(given, "allow_loss"):
+        raise DataLossError("this revokes your own token, so another admin would have to let you back in", [])
+    await revoke_secrets(upstream, name, with_token=not only_keys, is_own=is_own)
     return Response(HTTPStatus.NO_CONTENT, {})
 
 
-def _name(request: Request) -> str:
-    """Return the user in the URL, which takes no parameters. Raises Problem."""
-    parameters(request)
+async def _receive_keys(request: Request) -> bool:
+    """Return the field ``keys`` of the body, where it can be instead of in the URL."""
+    body = await bodies.receive(request, sys.maxsize)
+    if body.content.strip() in PLACEHOLDERS:
+        return False
+    keys = _fields(body.content, ("keys",), '{"keys": true}')["keys"]
+    if type(keys) is not bool:
+        raise Problem(HTTPStatus.BAD_REQUEST, "keys must be true or false")
+    return keys
+
+
+def _name(request: Request, *known: str) -> str:
+    """Return the user in the URL, which takes only the ``known`` parameters. Raises Problem."""
+    parameters(request, *known)
     name = unquote_to_bytes(request.raw_path.split(b"/")[2])
     if name in (b"", b"*"):  # The store takes these for all users.
         raise Problem(HTTPStatus.BAD_REQUEST, "name one user in the URL, as in /users/anna")
@@ -119,12 +145,16 @@ def _must_exist(request: Request) -> bool | None:
 
 
 async def _set_permissions(
-    upstream: Upstream, name: str, permissions: tuple[Permission, ...], must_exist: bool | None
+    upstream: Upstream,
+    name: str,
+    permissions: tuple[Permission, ...] | None,
+    expiry: Expiry | None,
+    must_exist: bool | None,
 ) -> Plan:
     """Plan the change and make it. Plan again if another client has added or removed the user in between."""
     exists = must_exist
     for _ in range(_ATTEMPTS):
-        plan = await plan_permissions(upstream, name, permissions, exists=exists)
+        plan = await plan_permissions(upstream, name, permissions, expiry, exists=exists)
         try:
             for command in plan.commands:
                 await upstream.change(command)
@@ -136,40 +166,52 @@ async def _set_permissions(
                 raise
             if must_exist is not None:
                 raise problem_with(HTTPStatus.PRECONDITION_FAILED, error.reason) from None
+            if permissions is None:  # An expiry alone creates no user.
+                raise
             exists = error.reason is Reason.USER_EXISTS
         else:
             return plan
     raise Problem(HTTPStatus.CONFLICT, f"nothing was changed: other clients keep adding and removing {name}; try again")
 
 
-async def _receive_permissions(request: Request) -> tuple[Permission, ...]:
-    """Return the permissions in the body. Raises Problem for anything else in it."""
+async def _receive_settings(request: Request) -> tuple[tuple[Permission, ...] | None, Expiry | None]:
+    """Return the permissions and the expiry in the body, each None if it is missing. Raises Problem."""
     body = await bodies.receive(request, sys.maxsize)
     if body.rest is not None:
         why = f"a user's permissions are limited to {bodies.SMALL_BYTES_MAX} bytes; grant fewer, shorter prefixes"
         raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
-    permissions = [
-        (_FIELDS[field], prefix) for field, value in _fields(body.content) for prefix in _prefixes(field, value)
-    ]
-    return tuple(dict.fromkeys(permissions))
+    fields = _fields(body.content, (*_FIELDS, "expires"), _EXAMPLE)
+    expiry = _expiry(fields.pop("expires")) if "expires" in fields else None
+    permissions = [(_FIELDS[field], prefix) for field, value in fields.items() for prefix in _prefixes(field, value)]
+    return tuple(dict.fromkeys(permissions)) if fields else None, expiry
 
 
-def _fields(body: bytes) -> tuple[tuple[str, Any], ...]:
+def _fields(body: bytes, known: Sequence[str], example: str) -> dict[str, Any]:
     try:
         pairs = json.loads(body.decode("utf-8-sig"), object_pairs_hook=tuple)  # Pairs reveal a repeated field.
     except (ValueError, RecursionError):
         pairs = None
     if type(pairs) is not tuple or not pairs:
-        raise Problem(HTTPStatus.BAD_REQUEST, f"the body must be JSON with at least one of the lists in {_EXAMPLE}")
-    seen = set()
-    for field, _ in pairs:
-        if field not in _FIELDS:
-            why = f"unknown field {field[:50]!a}; the fields here are: {', '.join(_FIELDS)}"
+        raise Problem(HTTPStatus.BAD_REQUEST, f"the body must be JSON with at least one of the fields in {example}")
+    fields = {}
+    for field, value in pairs:
+        if field not in known:
+            why = f"unknown field {field[:50]!a}; the fields here are: {', '.join(known)}"
             raise Problem(HTTPStatus.BAD_REQUEST, why)
-        if field in seen:
+        if field in fields:
             raise Problem(HTTPStatus.BAD_REQUEST, f"the field {field} is there twice")
-        seen.add(field)
-    return pairs
+        fields[field] = value
+    return fields
+
+
+def _expiry(value: Any) -> Expiry:
+    if value is None:  # That is how GET /users shows a user who doesn't expire.
+        return NEVER
+    if type(value) is not str:
+        raise Problem(
+            HTTPStatus.BAD_REQUEST, 'expires must be a string such as "2030-06-30T00:00:00Z" or "90d", or null'
+        )
+    return parse_expiry(value)
 
 
 def _prefixes(field: str, value: Any) -> list[bytes]:

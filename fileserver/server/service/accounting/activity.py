@@ -96,6 +96,9 @@ class Activity:
         """Credit a connection's tally to the user that it has now."""
         tally = caller.tally
         work = tally.reads + tally.changes
+        author = caller.author
+        if author is not None and author.credential and (work or tally.others or tally.size_bytes):
+            self._access.uses.add(author)  # A connection can stay signed in for months.
         if work and (user := self._access.user_of(caller)):
             self._access.counts.reads[user] += tally.reads
             self._access.counts.changes[user] += tally.changes

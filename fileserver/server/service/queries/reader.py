@@ -380,18 +380,28 @@ class Reader:
             ends = format_date(round(each.deadline_us + offset_us, -6))
             old.append({"kind": "key" if each.is_key else "token", "set": format_date(each.set_us), "ends": ends})
         token_set = format_date(user.token_set_us) if user.token else None
-        found = {"token_set": token_set, "key_set": format_date(user.key_set_us)}
+        found = {
+            "expires": format_date(user.expires_us),
+            "is_expired": user.is_expired,
+            "token_set": token_set,
+            "token_set_by": text_of(user.token_set_by) or None,
+            "token_used": format_date(user.token_used_us),
+            "key_set": format_date(user.key_set_us),
+            "key_set_by": text_of(user.key_set_by) or None,
+            "key_used": format_date(user.key_used_us),
+        }
         admins_may_invite = self._admit is not None and not self._store.admissions.members_restricted
         may_invite = admins_may_invite and Rights.of(user.permissions).has_all
         tokens = {"made_after": format_date(self._store.admissions.revoked_us)} if may_invite else None
         return {"has_key": bool(user.key), **found, "old_secrets": old, "join_tokens": tokens}
 
     def _check_secret(self, caller: Caller, query: queries.CheckSecret) -> answers.Status | Error:
-        """Compare a secret, but only for an admin who could replace it."""
+        """Compare a secret, but only for a client that could replace it."""
         rights = self._access.rights(caller)
         users = self._store.users
         user = users.by_name.get(query.name)
-        if not rights.admin or (user is not None and not rights.cover(user.permissions)):
+        is_admin = bool(rights.admin) and (user is None or rights.cover(user.permissions))
+        if not (is_admin or users.has_current_token(caller.author, query.name)):
             return self._access.deny(caller, "check secret", query.name)
         return answers.Status(
             {
@@ -407,7 +417,7 @@ class Reader:
         if not users:
             return DONE
         user = users.get(name)
-        if user is None or not user.key:
+        if user is None or not user.key or user.is_expired:
             return NOT_FOUND
         old_keys = tuple(answers.Key(each.credential, each.secret) for each in user.old_secrets if each.is_key)
         return answers.Key(user.key_credential, user.key, old_keys)

@@ -172,6 +172,7 @@ LINE_WITHOUT_CONTENT = """
     legal-hold unlock-versions bucket get-bucket set-bucket check-tags check-identity find lease resume-lease
     check-lease check-unlocked set-locks locks backup-settings import import-end check-unchanged note-backup
     note-standby retire-standby webhook set-webhook note-webhook retire-webhook copy-records track-changes
+    add-user-until change-user-until grant
     accept-changes copy-step add-user change-user remove-user set-key add-key replace-secret revoke-secrets share
     may-write keep-receipt get-key act-as continue-as wrong-signature rights secrets check-secret quotas set-quota
     set-domain remove-domain members invite revoke-invitations restrict-members join top relay leader checkpoint compare
