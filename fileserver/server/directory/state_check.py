@@ -22,6 +22,7 @@ from raftnode.storage.storage import Storage
 
 ADMINS_NAME: Final = "standalone-admins"
 """Lists the users that came from the variables of ``standalone``, to tell a former admin from users added by hand."""
+SECRETS_NAME: Final = "standalone-secrets"
 
 
 def _numbers(content: bytes) -> list[int]:
@@ -37,6 +38,7 @@ _PARSERS: Final[Mapping[str, Callable[[bytes], object]]] = {
     copy_marks.RECOVERED_NAME: _numbers,
     last_state.LAST_STATE_NAME: last_state.parse,
     ADMINS_NAME: bytes.decode,
+    SECRETS_NAME: json.loads,
     CONTACT_NAME: json.loads,
 }
 """Each raises ValueError for some of the damage in a file that an earlier release wrote without a checksum."""

@@ -6,12 +6,13 @@ No client is connected yet, so nobody sees the steps in between.
 
 from __future__ import annotations
 
+import logging
 from pathlib import Path
 from typing import Final
 
 from fileserver.client.access.users import token_setting
 from fileserver.config import ConfigError
-from fileserver.model.access.token_hashes import credential_of
+from fileserver.model.access.token_hashes import credential_of, matches_hash
 from fileserver.model.access.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
@@ -22,7 +23,8 @@ from fileserver.server.directory.state_check import ADMINS_NAME
 from fileserver.server.member import Member
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.setup.standalone.buckets import with_download, without_default_cors, without_download
-from fileserver.setup.standalone.environment import BUCKETS, USER, Environment, check_new_secret
+from fileserver.setup.standalone.environment import BUCKETS, SECRET, USER, Environment, check_new_secret
+from fileserver.setup.standalone.secret_record import read_record, save_record
 from fileserver.store.formats.batches import encode_batch
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.storage.errors import FULL_ERRORS
@@ -33,24 +35,16 @@ CORS_NAMES: Final = ("standalone-cors", "standalone-cors.copy")
 There are two so that a lost file doesn't lock browsers out of every bucket.
 """
 
+_log = logging.getLogger(__name__)
+
 
 async def provision(environment: Environment, member: Member) -> None:
     """Update the admin, remove former ones, and set up the buckets. Raises ConfigError and OSError."""
     await member.wait_until_recent()
     store = member.backend.store
-    admin = environment.user.encode()
-    if not any(_is_current_token(user, environment.secret) for user in store.users.by_name.values()):
-        check_new_secret(environment.secret)
-
-    # A name is recorded before its user is created, and forgotten after its user is removed. So wherever a start is
-    # killed, the next one knows every admin to remove, even if the variable has changed again.
-    admins = {admin, *await run_in_thread(_recorded_admins, member.directory)}
-    await run_in_thread(record_admins, member.directory, admins)
-    await _update_admin(member, admin, environment.secret)
-    for name in (ANYONE, *sorted(admins - {admin})):
-        if name in store.users.by_name:
-            await _execute(member, USER, RemoveUser(name))
-    await run_in_thread(record_admins, member.directory, {admin})
+    await _update_admins(environment, member)
+    if ANYONE in store.users.by_name:
+        await _execute(member, USER, RemoveUser(ANYONE))
 
     cors_marks = [member.directory / name for name in CORS_NAMES]
     if not await run_in_thread(_any_exists, cors_marks):
@@ -61,6 +55,35 @@ async def provision(environment: Environment, member: Member) -> None:
     listed = {f"{bucket}/".encode() for bucket in environment.buckets}
     for marker in sorted({*listed, *store.buckets.by_prefix}):
         await _update_bucket(member, marker, environment)
+
+
+async def _update_admins(environment: Environment, member: Member) -> None:
+    store = member.backend.store
+    directory = member.directory
+    admin = environment.user.encode()
+    if not any(_is_current_token(user, environment.secret) for user in store.users.by_name.values()):
+        check_new_secret(environment.secret)
+    admins = {admin, *await run_in_thread(_recorded_admins, directory)}
+    record = await run_in_thread(read_record, directory)
+    if record.is_revoked(environment.secret.encode(), admins, store):
+        why = (
+            f"a users command or the web page has revoked the secret in {SECRET}; set a new one to get this admin back"
+        )
+        _log.warning("the admin's secret isn't set again", extra={"user": environment.user, "why": why})
+        return
+
+    # A name is recorded before its user is created, and forgotten after its user is removed. So wherever a start is
+    # killed, the next one knows every admin to remove, even if the variable has changed again.
+    await run_in_thread(record_admins, directory, admins)
+    if not matches_hash(record.current.encode(), environment.secret.encode()):
+        record = record.before_change(admins, store)
+        await run_in_thread(save_record, directory, record)
+    await _update_admin(member, admin, environment.secret)
+    for name in sorted(admins - {admin}):
+        if name in store.users.by_name:
+            await _execute(member, USER, RemoveUser(name))
+    await run_in_thread(record_admins, directory, {admin})
+    await run_in_thread(save_record, directory, record.after_change(store.users.by_name[admin], store))
 
 
 async def _exempt_old_buckets(member: Member) -> None:

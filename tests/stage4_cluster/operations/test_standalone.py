@@ -11,7 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,9 +21,12 @@ import urllib3
 import yaml
 from botocore.config import Config
 
-from fileserver.client import Client
+from fileserver.client import Client, DeniedError
+from fileserver.client.access.users import revoke_secrets
+from fileserver.client.session import run
 from fileserver.config import ConfigError, load_config
 from fileserver.config.cluster import local_cluster
+from fileserver.model.queries import CheckSecret
 from fileserver.setup.directory import SetupError
 from fileserver.setup.founding import write_first_state
 from fileserver.setup.standalone.environment import Environment, read_environment
@@ -247,8 +250,15 @@ class LocalServer:
         keys = {"aws_access_key_id": user, "aws_secret_access_key": key}
         return closing(boto3.client("s3", "us-east-1", endpoint_url=self._endpoint, config=Config(proxies={}), **keys))
 
-    def admin(self) -> Client:
-        return Client([f"127.0.0.1:{self._server.client.port}"], auth=("admin", SECRET))
+    def admin(self, secret: str = SECRET, user: str = "admin") -> Client:
+        return Client([f"127.0.0.1:{self._server.client.port}"], auth=(user, secret))
+
+    def accepts(self, secret: str) -> bool:
+        """Return whether a secret is both the admin's current token and key."""
+        with self.admin(secret) as admin, suppress(DeniedError):
+            found = run(admin.session.call(CheckSecret(b"admin", secret.encode()))).values
+            return found["is_token"] and found["is_key"]
+        return False
 
     def request(self, method: str, url: str, **headers: str) -> urllib3.BaseHTTPResponse:
         with urllib3.connection_from_url(self._endpoint, timeout=60) as pool:
@@ -332,6 +342,42 @@ def test_a_lost_mark_leaves_buckets_their_cors_rule(local_volume):
         (local_volume / "server-1" / name).unlink()
         with served(local_volume) as server:
             assert server.allows_browsers("old")
+
+
+_ENDINGS: Final = {
+    "revoke": lambda client: run(revoke_secrets(client.session, "admin", with_token=True)),
+    "key": lambda client: client.users.new_key("admin"),
+    "grace": lambda client: client.users.new_token("admin", keep_old_seconds=3600),
+    "remove": lambda client: client.users.remove("admin"),
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("ending", _ENDINGS)
+def test_a_restart_does_not_revive_a_secret_that_an_admin_has_ended(local_volume, ending):
+    with served(local_volume) as server, server.admin() as admin:
+        token = admin.users.add("anna", admin=[""])
+        with server.admin(token, "anna") as anna:
+            _ENDINGS[ending](anna)
+    if ending == "grace":  # A volume of release 0.13.0 has no record.
+        (local_volume / "server-1/standalone-secrets").unlink()
+    with served(local_volume) as server:
+        assert not server.accepts(SECRET)
+    assert "the admin's secret isn't set again" in (local_volume / "server-1/server.log").read_text()
+
+
+@pytest.mark.slow
+def test_a_rollback_brings_back_only_a_secret_that_the_variable_has_replaced(local_volume, set_variables):
+    for secret in (SECRET, NEW_SECRET, SECRET):
+        set_variables(admin_secret=secret)
+        with served(local_volume) as server:
+            assert server.accepts(secret)
+    with served(local_volume) as server, server.admin() as admin:
+        admin.users.new_token("admin")
+    for secret, is_accepted in ((NEW_SECRET, True), (SECRET, False)):
+        set_variables(admin_secret=secret)
+        with served(local_volume) as server:
+            assert server.accepts(secret) == is_accepted
 
 
 @pytest.mark.full
