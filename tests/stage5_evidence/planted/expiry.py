@@ -63,14 +63,14 @@ class FolderRevertDropsDeadlines(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Remove the expiry of each reverted file."""
-        commands_for = applying._commands_for  # noqa: SLF001 - no interface reaches it
+        commands_for = applying.commands_for
 
         def with_touch(reversal: Reversal) -> Sequence[Command]:
             if not reversal.earlier:
                 return commands_for(reversal)
             return *commands_for(reversal), Touch(reversal.name, 0)
 
-        return patch.object(applying, "_commands_for", with_touch)
+        return patch.object(applying, "commands_for", with_touch)
 
 
 class FolderRevertResurrectsFiles(BuggyServer):
