@@ -133,6 +133,8 @@ class _Recovery:
                 raise Violation(f"{names} still wait after {bound_us / 1e6:g} s without faults: {self._describe()}")
             if self._awaits_removal():
                 raise Violation(f"kept versions or ended rules are overdue: {self._describe()}")
+            if due := self._due_users():
+                raise Violation(f"the users {due} are overdue to expire: {self._describe()}")
             raise Violation(f"the servers were not equal within {bound_us / 1e6:g} s: {self._describe()}")
         running = [server for server in self._servers if server.up]
         for server in running:
@@ -230,11 +232,16 @@ class _Recovery:
             )
             and leader.store.next_deadline_us() is None
             and not self._awaits_removal()
+            and not self._due_users()
         )
 
     def _awaits_removal(self) -> bool:
         environment = self._environment
         return environment.consistency.model.kept.awaits_removal(environment.wall_clocks.earliest_us())
+
+    def _due_users(self) -> list[bytes]:
+        model = self._environment.consistency.model
+        return model.users.due_by(min(model.passed_date_us, self._environment.wall_clocks.earliest_us()))
 
     def _describe(self) -> str:
         return "; ".join(f"server {server.server_id}: {_describe(server)}" for server in self._servers)

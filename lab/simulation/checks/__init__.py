@@ -9,6 +9,8 @@ Throughout a run, the simulator checks that:
   remove each one when it is due. The past is shown exactly, or refused because part of it is gone.
 * All servers agree on what the safety net holds, and keep its blobs. A version comes back from it exactly, and never
   after a purge.
+* With the option ``users``, an expired user can neither read nor change anything. No user expires early because of a
+  minority of wrong clocks, and each one that is due has expired in the end.
 * Rules keep all data, whether or not the model agrees. With the option ``marks``, clients append to locks and marked
   data, and patch, copy, rename, touch and overwrite them.
 * With the option ``publishers``, tags and the settings of buckets are the same everywhere, and an unauthenticated

@@ -58,7 +58,9 @@ _Housekeeping: TypeAlias = (
     | c.ConfirmMemory
     | c.KeepReceipt
     | c.TrimNet
+    | c.NoteUse
 )
+_UserCommand: TypeAlias = c.SetUser | c.Grant | c.ExpireUser | c.ReplaceSecret | c.RevokeSecrets | c.RemoveUser
 IDLE_SECONDS = 20
 """When simulated servers drop a staging that gets no further piece."""
 RENAMES_FOLLOWED = 16
@@ -101,6 +103,12 @@ class FilesModel(ModelState):
         """The number, outcome and time of each client's last change, by its user and its own name."""
         self._receipts: dict[tuple[bytes, bytes], tuple[bytes, int]] = {}
         """The note and outcome of the first success, by user and idempotency key. No run outlasts a key."""
+        self._least_date_offset_us = 0
+
+    @property
+    def passed_date_us(self) -> int:
+        """The date if all its leaps were mistakes. Servers doubt a leap for an hour, and no run is that long."""
+        return self.clock_us + self._least_date_offset_us
 
     def advance(self, index: int, clock_us: int) -> None:
         """Advance the time, and let files expire. Time never goes back."""
@@ -166,6 +174,7 @@ class FilesModel(ModelState):
             self.date_us = max(self.date_us, proposed_us or clock_us + self.date_offset_us)
         if proposed_us:
             self.date_offset_us = proposed_us - clock_us
+            self._least_date_offset_us = min(self._least_date_offset_us or self.date_offset_us, self.date_offset_us)
             self.kept.times.note_offset(self.date_offset_us)
         self.kept.times.clock_us = clock_us
         self.kept.times.date_us = self.date_us
@@ -366,6 +375,8 @@ class FilesModel(ModelState):
             return 0
         if isinstance(command, LockingCommand):
             return locking.run_locking(self, command)
+        if isinstance(command, _UserCommand):
+            return self._change_user(command)
         match command:
             case c.CheckIdentity() | c.SetAttributes():
                 return writing.use_identity(self, command)
@@ -381,19 +392,6 @@ class FilesModel(ModelState):
                 return renaming.copy_or_rename(self, command)
             case c.RenameAll() | c.DeleteAll():
                 return renaming.change_folder(self, command)
-            case c.SetUser():
-                return self.users.set(
-                    command.name,
-                    is_new=not command.exists,
-                    text=bytes_in(command),
-                    cluster_version=self.cluster_version,
-                )
-            case c.ReplaceSecret():
-                return self.users.replace_token(command.name, self.clock_us + command.keep_seconds * 1_000_000)
-            case c.RevokeSecrets():
-                return self.users.revoke(command.name)
-            case c.RemoveUser():
-                return self.users.remove(command.name)
             case c.SetWebhook() | c.NoteWebhook() | c.RetireWebhook():
                 return self.webhooks.run(command, self.version)
             case c.PauseNet():
@@ -415,6 +413,29 @@ class FilesModel(ModelState):
             case _ if not isinstance(command, _Housekeeping):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
+
+    def _change_user(self, command: _UserCommand) -> int | Error:
+        users = self.users
+        name = command.name
+        match command:
+            case c.SetUser():
+                text = bytes_in(command)
+                outcome = users.set(name, is_new=not command.exists, text=text, cluster_version=self.cluster_version)
+                if outcome == 0 and isinstance(command, c.SetUserWithExpiry):
+                    start_us = self.date_us if command.is_relative else 0
+                    users.set_expiry(name, start_us + command.expiry_us, self.index)
+                return outcome
+            case c.Grant():
+                return users.grant(name, bytes_in(command), is_removal=command.is_removal)
+            case c.ExpireUser():
+                users.expire(name, command.expires_us, self.index)
+                return 0
+            case c.ReplaceSecret():
+                return users.replace_token(name, self.clock_us + command.keep_seconds * 1_000_000)
+            case c.RevokeSecrets():
+                return users.revoke(name)
+            case c.RemoveUser():
+                return users.remove(name, self.index)
 
     def _change_staging(
         self, session: int, command: c.StagePiece | c.StageBlob | c.DropStaging | c.CopyStaging

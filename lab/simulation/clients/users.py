@@ -1,4 +1,4 @@
-"""Clients with tokens, and an operator who keeps changing what they may write, and how much."""
+"""Clients with tokens, and an operator who keeps changing what they may write, how much, and until when."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final
 from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.commands import RequestId
 from fileserver.model.errors import Reason
+from fileserver.model.versions import USER_LIFECYCLE_SINCE
 from lab.replies import Reply
 from lab.simulation.checks.requests import Request, Violation
 from lab.simulation.clients.connected_client import ConnectedClient
@@ -22,6 +23,8 @@ FIRST_NUMBER: Final = 1_000
 PAUSE_US: Final = 2_000_000
 """The longest time between two changes of permissions."""
 PATIENCE_US: Final = 5_000_000
+LIFETIME_US_MAX: Final = 4_000_000
+"""The longest time until a user expires, if there is a date."""
 _TOKEN: Final = b"secret"
 _TOKEN_SETTING: Final = b"token salt " + hash_token(b"salt", _TOKEN)
 _FOR_ANYONE: Final = b"read \nwrite file-\nwrite probe-\nwrite lock-\nwrite cache-\nwrite mounted/"
@@ -29,7 +32,10 @@ _EXPECTED_REFUSALS: Final = (
     Reason.NO_USER,
     Reason.USER_EXISTS,
     Reason.NO_ADMIN,
+    Reason.UPGRADING,  # A server that is cut off may have missed the upgrade.
+    Reason.UNRELEASED,
 )
+_SERVED_READS: Final = (b"CONTENTS", b"STAT", b"LIST", b"DIR", b"INFO")
 _PERMISSIONS: Final = (b"write own-", b"write own-1", b"write file-", b"read own-")
 _QUOTAS: Final = ((30, 0, b"own-"), (0, 2, b"own-"), (0, 0, b"own-"), (60, 3, b"file-1"), (0, 0, b"file-1"))
 """The most bytes and files for a prefix, 0 for any number."""
@@ -68,8 +74,9 @@ class UserClient(SimulatedClient):
 
     @property
     def is_idle(self) -> bool:
-        """Whether it waits for no reply. A user who was removed in the end never gets one."""
-        return super().is_idle or not (self._waiting or self._is_user)
+        """Whether it waits for no reply. A user who is removed or expired in the end never gets one."""
+        is_shut_out = not self._is_user or self._environment.consistency.model.users.is_expired(self._name)
+        return super().is_idle or (is_shut_out and not self._waiting)
 
     @property
     def _is_user(self) -> bool:
@@ -96,13 +103,17 @@ class UserClient(SimulatedClient):
         elif reply.line == b"OK":
             self._is_welcome = True
             self._act()
-        else:  # The user was removed, or the server is cut off.
+        else:  # The user was removed or has expired, or the server is cut off.
             self._disconnect()
 
     def _judge(self, request: Request, reply: Reply) -> None:
         is_denied = reply.word == b"ERR_DENIED"
-        is_token_replaced = self._environment.consistency.model.users.credentials.get(self._name) != self._credential
-        if is_denied and is_token_replaced:  # Such a client may write nothing, so its changes don't reach the log.
+        users = self._environment.consistency.model.users
+        is_token_replaced = users.credentials.get(self._name) != self._credential
+        may_be_shut_out = is_token_replaced or users.was_ever_expired(self._name, request.known_index)
+        if reply.word in _SERVED_READS and users.was_always_expired(self._name, request.known_index):
+            raise Violation(f"a user who has expired can read: {request}")
+        if is_denied and may_be_shut_out:  # Such a client may write nothing, so its changes don't reach the log.
             self._environment.record(request, reply)
             if request.commands and request.once is None:  # Otherwise an earlier copy may have been applied.
                 self._environment.consistency.refused(request)
@@ -120,8 +131,6 @@ class Operator(ConnectedClient):
     def __init__(self, environment: Environment, servers: Mapping[int, SimulatedServer], users: int) -> None:
         """Prepare a client of these servers."""
         super().__init__(environment, servers, Random(f"operator {environment.seed}"), PATIENCE_US)
-        self._first: list[bytes] = []
-        """What comes before anything else."""
         self._users = users
         self._name = b"operator"
         self._number = 0
@@ -149,29 +158,49 @@ class Operator(ConnectedClient):
             if self.stopped:
                 return
             if not self._environment.consistency.model.users.credentials:
-                self._first = [_set(b"add-user", b"root", b"admin"), _set(b"change-user", b"anyone", _FOR_ANYONE)]
-                if self._environment.load.corner_cases and not self._number:
-                    self._first.insert(0, _set(b"add-user", b"root", b"write "))  # The first user must be an admin.
+                self._add_first_users()
+                return
             self._number += 1
-            self._request = self._first.pop(0) if self._first else self._any_change()
+            self._request = self._any_change()
         self._awaits = 2
         self._send(b"%bonce %b %d %b" % (AS_OPERATOR, self._name, self._number, self._request))
 
+    def _add_first_users(self) -> None:
+        """Send the admin and the permissions of ``anyone`` together, so that they share a log entry.
+
+        The first user shuts out everybody who hasn't signed in, and most simulated clients never do. Both requests are
+        harmless when repeated, whereas a number could get one of them refused.
+        """
+        requests = [_set(b"add-user", b"root", b"admin"), _set(b"change-user", b"anyone", _FOR_ANYONE)]
+        if self._environment.load.corner_cases:
+            requests.insert(0, _set(b"add-user", b"root", b"write "))  # The first user must be an admin.
+        self._awaits = 1 + len(requests)
+        self._send(AS_OPERATOR + b"".join(requests))
+
     def _any_change(self) -> bytes:
-        user = user_name(self._rng.randrange(self._users))
-        permission = self._rng.choice(_PERMISSIONS)
-        return self._rng.choice(
-            (
-                _set(b"add-user", user, permission + b"\n" + _TOKEN_SETTING),
-                _set(b"add-user", user, permission + b"\n" + _TOKEN_SETTING),
-                _set(b"change-user", user, permission),
-                _set(b"change-user", user, permission),
-                self._new_token(user),
-                b"remove-user %b\r\n" % user,
-                b"set-quota %d %d %b\r\n" % self._any_quota(),
-                b"set-quota %d %d %b\r\n" % self._any_quota(),
-            )
-        )
+        rng = self._rng
+        user = user_name(rng.randrange(self._users))
+        permission = rng.choice(_PERMISSIONS)
+        changes = [
+            _set(b"add-user", user, permission + b"\n" + _TOKEN_SETTING),
+            _set(b"add-user", user, permission + b"\n" + _TOKEN_SETTING),
+            _set(b"change-user", user, permission),
+            _set(b"change-user", user, permission),
+            self._new_token(user),
+            b"remove-user %b\r\n" % user,
+            b"set-quota %d %d %b\r\n" % self._any_quota(),
+            b"set-quota %d %d %b\r\n" % self._any_quota(),
+        ]
+        if self._environment.consistency.model.cluster_version >= USER_LIFECYCLE_SINCE:
+            soon = b"%b %d 1" % (user, rng.randint(1, LIFETIME_US_MAX))
+            never = b"%b 0 0" % user
+            changes += [
+                _set(b"add-user-until", soon, permission + b"\n" + _TOKEN_SETTING),
+                _set(b"change-user-until", soon, permission),
+                _set(b"change-user-until", never, permission),
+                _set(b"grant", b"%b %d" % (user, rng.randrange(2)), b"\n".join(rng.sample(_PERMISSIONS, 2))),
+            ]
+        return rng.choice(changes)
 
     def _new_token(self, user: bytes) -> bytes:
         """Replace a token, often with an overlap, or revoke old ones. A new salt makes the same token another one."""
@@ -202,10 +231,10 @@ class Operator(ConnectedClient):
         if self._awaits:
             if reply.word == b"ERR_DENIED":
                 raise Violation("the operator can't sign in")
-            if reply.line != b"OK":
+            if reply.line != b"OK" and not _is_expected_refusal(reply):
                 self._disconnect()
             return
-        if reply.word == b"OK" or any(gives_reason(reply, each) for each in _EXPECTED_REFUSALS):
+        if reply.word == b"OK" or _is_expected_refusal(reply):
             self._environment.note("operator", self._number, reply.line)
             self._request = b""
         elif gives_reason(reply, Reason.CLIENT_UNKNOWN):
@@ -216,5 +245,9 @@ class Operator(ConnectedClient):
         self.think()
 
 
-def _set(command: bytes, user: bytes, settings: bytes) -> bytes:
-    return b"%b %b %d\r\n%b\r\n" % (command, user, len(settings), settings)
+def _is_expected_refusal(reply: Reply) -> bool:
+    return any(gives_reason(reply, each) for each in _EXPECTED_REFUSALS)
+
+
+def _set(command: bytes, arguments: bytes, settings: bytes) -> bytes:
+    return b"%b %b %d\r\n%b\r\n" % (command, arguments, len(settings), settings)

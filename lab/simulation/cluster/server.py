@@ -20,6 +20,7 @@ import attrs
 
 from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.model.commands import Proposal, Result
+from fileserver.model.versions import USER_LIFECYCLE_SINCE
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine, served_versions
 from fileserver.server.backend.members import configuration_of
@@ -39,6 +40,7 @@ from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
 from fileserver.server.resources.small_sealing import SmallSealing
+from fileserver.server.resources.user_dates import user_dates_for
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller
@@ -231,6 +233,8 @@ class WatchedMachine:
         self._consistency.model.cluster_version = self._store.cluster_version
         self._consistency.model.is_net_on = bool(self._store.net.setting_us)
         self._consistency.applied(index, clock_us, session, batch, results)
+        if self._consistency.clocks_are_true:
+            self._consistency.model.users.check_not_early(server.environment.wall_clocks.latest_us())
         server.cluster.blobs.uses(index, blobs_in(batch))
         self._check_state(index)
         return results
@@ -637,6 +641,8 @@ class SimulatedServer:
             tasks += [self.backend.comparison.run, self._stop_if_different]
         if load.keepers:
             tasks += [pruner.run, eraser.run]
+        if load.users and self.release.number >= USER_LIFECYCLE_SINCE:
+            tasks.append(user_dates_for(self.service, self.node, self.runtime, self.backend.date).run)
         if self.environment.options.net_age_us:
             budget = self.backend.net_budget
             trimmer = net_trimmer_for(self.store, budget, self.node, self.runtime, self.backend.date, self._log)

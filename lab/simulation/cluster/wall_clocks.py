@@ -15,6 +15,8 @@ SPELL_US_MAX = 10_000_000
 SHARED_ERROR_US_MAX = DAY_US // 5
 """How wrong all clocks can be together. The cluster may believe that, so it must stay too small for lifecycle rules."""
 _SHARED_SPELLS = 3
+_LEAD_US_MAX = 300_000
+"""How far a clock that counts as right can be ahead."""
 
 
 class WallClocks:
@@ -38,6 +40,10 @@ class WallClocks:
         """Return the earliest date that a leader may believe. It takes an hour to accept a correction."""
         return self.true_us() + min([0, *(error_us for _, error_us in self._shared_errors)])
 
+    def latest_us(self) -> int:
+        """Return the latest date that a leader may believe, as long as the monotonic clocks are right."""
+        return self.true_us() + _LEAD_US_MAX + max([0, *(error_us for _, error_us in self._shared_errors)])
+
     def is_about_now(self, date_us: int) -> bool:
         """Return whether no wrong clock has made a date. Faults of monotonic clocks explain smaller errors."""
         return abs(date_us - self.true_us()) < DAY_US
@@ -45,7 +51,9 @@ class WallClocks:
     def boot(self, server_id: int, *, is_outvoted: bool, may_jump: Callable[[], bool]) -> Callable[[], int]:
         """Return the clock of a server that starts. ``is_outvoted`` says that the server is a minority."""
         rng = self._rng
-        lasting_us = self._any_error_us() if is_outvoted and server_id == self._wrong_id else rng.randint(0, 300_000)
+        lasting_us = (
+            self._any_error_us() if is_outvoted and server_id == self._wrong_id else rng.randint(0, _LEAD_US_MAX)
+        )
         error_us = lasting_us
         until_us = self._loop.now_us + rng.randint(1_000_000, SPELL_US_MAX)
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from unittest.mock import patch
 
 import cbor2
 
 from fileserver.model.access.users import ALL_RIGHTS, Author, Rights
+from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, RECORDS, USERS
 from fileserver.store.store import Store
 from fileserver.store.tables.users import UserTable
@@ -83,3 +86,23 @@ class _Generous(UserTable):
     def rights(self, author: Author | None) -> Rights:
         """Return all."""
         return ALL_RIGHTS
+
+
+class UsersExpireByOwnClock(BuggyServer):
+    """Users are shut out long before their date, because the leader's wall clock has jumped ahead."""
+
+    conditions = "faults=none keepers=1 users=4 clients=1 watchers=0 think-us=1000000"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Believe the own wall clock."""
+        return patch.object(ClusterDate, "guarded_us", lambda date: date.read_us() + date.skew_us())
+
+
+class UsersNeverExpire(BuggyServer):
+    """A contractor keeps access after the date that an admin has set."""
+
+    conditions = "servers=1 faults=none users=4 clients=1 watchers=0 think-us=1000000"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find nobody who is due."""
+        return patch.object(UserTable, "expiring_by", lambda _table, _date_us: iter(()))
