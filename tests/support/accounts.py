@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import re
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
 from fileserver.model.access.token_hashes import hash_token
@@ -34,3 +35,13 @@ async def require_sign_in(cluster: ProcessCluster, server_id: int = 1) -> None:
         assert await operator.ask(set_user("add-user", "root", "admin")) == OK
         assert await operator.ask(set_user("add-user", "anna", "write anna/")) == OK
         assert await operator.ask(b"remove-user anyone\r\n") == OK
+
+
+def without_uses(user: Mapping[str, object]) -> dict[str, object]:
+    """Return a listed user without the dates of use, which a server records at a moment of its own choice."""
+    return {key: value for key, value in user.items() if key not in ("token_used", "key_used")}
+
+
+def lines_without_uses(listing: str) -> list[str]:
+    """Return the lines that ``bin/fs users`` has printed, without the dates of use."""
+    return [line for line in listing.splitlines() if not re.match(r"\S+ (token|key)-used ", line)]

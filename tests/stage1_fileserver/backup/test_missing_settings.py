@@ -28,6 +28,7 @@ def configure(server):
         bucket = SetBucket(name=b"shop/", content=settings.encoded, if_checksum=ANY_VERSION)
         run(client.session.call_idempotent([bucket, SetLifecycle(b"shop/", lifecycle), SetObjectLock(b"shop/")]))
         client.users.add("root", admin=[""])
+        client.users.add("anyone", write=[""], has_token=False)
         return client.users.add("webshop", write=["shop/", "archive/"])
 
 

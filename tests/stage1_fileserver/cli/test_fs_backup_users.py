@@ -12,6 +12,7 @@ import pytest
 from fileserver.backup.restoring import check
 from fileserver.client import Client
 from fileserver.config import Address
+from tests.support.accounts import lines_without_uses
 from tests.support.programs import Run, invoke, one_line, program, redirected
 from tests.support.standalone import standalone_server
 
@@ -42,9 +43,12 @@ def test_keys_are_saved_only_on_request_and_with_their_permission(
 ) -> None:
     key = root.users.new_key("root").encode()
     token = fs("users", "add", "job", "--backup").stdout.decode().strip()
-    assert [line for line in fs("users").stdout.splitlines() if b" set " not in line] == [
-        b"job backup",
-        b"root admin ''",
+    listed = lines_without_uses(fs("users").stdout.decode())
+    assert [line for line in listed if " set " not in line] == [
+        "job backup",
+        "job token-set-by root",
+        "root admin ''",
+        "root key-set-by root",
     ]
     assert json.loads(fs("users", "--json").stdout.splitlines()[0])["backup"] is True
     monkeypatch.setenv("QUINTET_USER", "job")

@@ -43,6 +43,7 @@ def originals(tmp_path_factory):
         for name, content in FILES.items():
             client.write(name, content)
         (place / "token").write_text(client.users.add("anna", admin=[""]))
+        assert fs(*as_anna(place), "users", "add", "anyone", "--write", "").returncode == 0
         for target in (place / "file",), ("--into", place):
             assert fs(*as_anna(place), "backup", *target).returncode == 0
     return place

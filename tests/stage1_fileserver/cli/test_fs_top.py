@@ -34,6 +34,7 @@ def site() -> Iterator[tuple[Server, dict[str, str]]]:
     with server_without_raft() as server, Client(server.servers, auth=server.operator, timeout_seconds=60) as client:
         client.write("shop/a", b"x" * 100_000)
         secrets = {"root": client.users.add("root", admin=[""]), "anna": client.users.add("anna", read=["shop/"])}
+        client.users.change("anyone", write=[""])
         yield server, secrets | {"key": client.users.new_key("anna")}
 
 

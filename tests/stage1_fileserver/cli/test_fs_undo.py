@@ -168,6 +168,7 @@ def test_by_selects_the_user_who_signed_in_and_needs_no_admin(alone, anna, tmp_p
     root_token = anna.users.add("root", admin=[""])
     with Client([alone], auth=("root", root_token)) as root:
         tokens = {name: root.users.add(name, write=["shop/"]) for name in ("bert", "cleo")}
+        root.users.change("anyone", write=["shop/"])
         since = root.write("shop/of-root", "")
     for client in Client([alone], name="bert"), Client([alone], name="bert", auth=("cleo", tokens["cleo"])):
         with client:

@@ -15,7 +15,9 @@ from fileserver.client.session import run
 from fileserver.config import Address
 from fileserver.model.commands import Proposal, SetBucket, SetUser
 from fileserver.model.s3.buckets import BucketSettings
+from tests.support.accounts import lines_without_uses, without_uses
 from tests.support.programs import Run, invoke, on_terminal, one_line
+from tests.support.s3.versioning import wait_until
 from tests.support.standalone import standalone_server
 
 
@@ -51,15 +53,22 @@ def test_the_first_user_is_an_admin(fs: Run) -> None:
 
 @pytest.mark.full
 def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
-    fs("write", "conf/app", "1")
-    fs("write", "secret", "1")
+    fs_as("root", root, "write", "conf/app", "1")
+    fs_as("root", root, "write", "secret", "1")
     anna = (
         fs_as("root", root, "users", "add", "anna", "--read", "conf/", "--write", "conf/anna*").stdout.decode().strip()
     )
     assert fs_as("root", root, "users", "remove", "anyone").returncode == 0
-    listed = fs_as("root", root, "users").stdout.decode().splitlines()
+    listed = lines_without_uses(fs_as("root", root, "users").stdout.decode())
     undated = [line.partition(" set 2")[0] for line in listed]
-    assert undated == ["anna read conf/", "anna write conf/anna*", "anna token", "root admin ''", "root token"]
+    assert undated == [
+        "anna read conf/",
+        "anna write conf/anna*",
+        "anna token",
+        "anna token-set-by root",
+        "root admin ''",
+        "root token",
+    ]
     assert fs("read", "conf/app").returncode == 2
     assert fs_as("anna", anna, "read", "conf/app").stdout == b"1"
     assert fs_as("anna", anna, "write", "conf/anna", "1").returncode == 0
@@ -112,7 +121,7 @@ def test_anyone_can_come_back_and_leaves_public_files(fs: Run, fs_as: Run, root:
 
 
 def test_a_restored_cluster_is_as_protected_as_before(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
-    fs("write", "secret", "1")
+    fs_as("root", root, "write", "secret", "1")
     fs_as("root", root, "quota", "logs/", "--files", "1")
     fs_as("root", root, "users", "remove", "anyone")
     done = fs_as("root", root, "backup", tmp_path / "backup")
@@ -184,7 +193,7 @@ def test_secrets_are_listed_without_their_values_and_revoked(fs_as: Run, root: s
         return done.stdout.decode().strip()
 
     def anna() -> dict:
-        return json.loads(fs("--json").splitlines()[0])
+        return without_uses(json.loads(fs("--json").splitlines()[0]))
 
     began = datetime.now(UTC) - timedelta(minutes=1)
     old, key = fs("add", "anna", "--read", "a/"), fs("key", "anna")
@@ -194,19 +203,22 @@ def test_secrets_are_listed_without_their_values_and_revoked(fs_as: Run, root: s
     assert began < dates[0] <= dates[1] <= dates[2]
     assert abs(dates[3] - dates[2] - timedelta(hours=2)) < timedelta(minutes=1)
     assert (listed["has_key"], overlap["kind"], listed["join_tokens"]) == (True, "token", None)
-    assert [line.split()[1] for line in fs().splitlines()[:4]] == ["read", "token", "key", "old-token"]
+    kinds = [line.split()[1] for line in fs().splitlines() if line.startswith("anna ")]
+    assert kinds == ["read", "token", "token-set-by", "key", "key-set-by", "old-token"]
     assert not any(secret in fs() + fs("--json") for secret in (old, key, new))
     for words in ((), ("anna", "--all"), ("*",), ("",), ("nobody",)):
         assert fs_as("root", root, "users", "revoke", *words).returncode == 2
     assert fs_as("anna", old, "list").returncode == 0
-    fs("revoke", "anna")
-    assert anna() == listed | {"has_key": False, "key_set": None, "old_secrets": []}
+    fs("revoke", "anna", "--keys")
+    assert anna() == listed | {"has_key": False, "key_set": None, "key_set_by": None, "old_secrets": []}
     assert [fs_as("anna", token, "list").returncode for token in (old, new)] == [2, 0]
 
 
 def test_a_restore_keeps_the_dates_and_says_whom_it_lets_in(fs_as: Run, root: str, tmp_path: Path) -> None:
     for words in (("add", "anna", "--admin", "a/"), ("add", "ben", "--read", "b/"), ("key", "anna")):
         assert fs_as("root", root, "users", *words).returncode == 0
+    assert fs_as("root", root, "users", "add", "anyone", "--write", "").returncode == 0
+    wait_until(lambda: b"root token-used " in fs_as("root", root, "users").stdout)
     assert fs_as("root", root, "backup", "--with-keys", tmp_path / "backup").returncode == 0
     with standalone_server() as new:
         said = invoke("fs", "--servers", str(new), "restore", tmp_path / "backup").stderr.decode()

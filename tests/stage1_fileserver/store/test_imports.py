@@ -171,6 +171,7 @@ def test_users_and_quotas_take_effect_with_the_end(store: Store, dump_format: in
     old = new_store()
     run(old, propose(SetUser(b"root", token(b"secret") + b"\nadmin", exists=False)))
     run(old, by(Author(b"", BY_SERVER), propose(SetUser(b"certified", b"requests 7", exists=False))))
+    run(old, by(Author(b"", BY_SERVER), propose(SetUser(b"anyone", b"write", exists=False))))
     run(old, by(Author(b"", BY_SERVER), quota(b"a", 5, 1)))
     text = saved_settings(old, dump_format=dump_format)
     assert run(store, import_file(b"a", 3, b"x")) == [3]
@@ -196,7 +197,7 @@ def test_users_in_a_backup_replace_others_and_sign_them_out(store: Store) -> Non
 def test_users_stay_if_the_backup_has_none(store: Store) -> None:
     run(store, propose(SetUser(b"root", b"admin", exists=False)))
     assert run(store, by(Author(b"", BY_SERVER), end_import(BACKUP))) == [0]
-    assert {*store.users.by_name} == {b"root", b"anyone"}
+    assert {*store.users.by_name} == {b"root"}
 
 
 @pytest.mark.parametrize(

@@ -67,11 +67,13 @@ def test_without_users_everything_is_allowed() -> None:
     assert run(store, by(Author(b"anna", 7), write(b"x"))) == [1]
 
 
-def test_the_first_user_has_to_be_an_admin_and_locks_nobody_out() -> None:
+def test_the_first_user_has_to_be_an_admin_and_shuts_out_everybody_else() -> None:
     store = new_store()
     assert run(store, add(b"anna", b"write conf/")) == [Invalid(Reason.NO_ADMIN)]
     assert run(store, add(b"anna", b"admin conf/")) == [Invalid(Reason.NO_ADMIN)]
     assert run(store, add(b"root", b"admin")) == [0]
+    assert run(store, write(b"x")) == [DENIED]
+    assert run_by(store, b"root", change(b"anyone", b"write")) == [0]
     assert run(store, write(b"x")) == [1]
     assert run(store, add(b"eve", b"admin")) == [DENIED]
     assert run(store, remove(b"anyone")) == [DENIED]

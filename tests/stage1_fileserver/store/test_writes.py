@@ -37,6 +37,7 @@ from tests.support.store.commands import (
 OPERATOR = Author(b"operator", BY_SERVER)
 ANNA = Author(b"anna", 1)
 ADD_ANNA = propose(SetUser(b"anna", b"admin \ntoken salt hash", exists=False))
+ADD_ANYONE = propose(SetUser(b"anyone", b"write ", exists=False))
 NAMES = st.sampled_from([b"a/1", b"a/2", b"a/3", b"b"])
 AUTHORS = st.sampled_from([None, Author(b"tom"), ANNA, ANNA, Author(b"anna", 9), Author(b"bob", BY_CERTIFICATE)])
 OTHERS = st.one_of(
@@ -113,7 +114,7 @@ def compare(cluster_version: int, has_users: bool, steps: list) -> None:
     numbers: dict[tuple[bytes, bytes], int] = {}
     for others, writes, seconds, keeps_access in steps:
         for store in (fast, general):
-            preparation = [by(OPERATOR, each) for each in [ADD_ANNA] * has_users + others]
+            preparation = [by(OPERATOR, each) for each in [ADD_ANNA, ADD_ANYONE] * has_users + others]
             preparation = [each for each in preparation if needed_version(each) <= cluster_version]
             run(store, *preparation, clock_us=store.clock_us + seconds * SECOND_US)
         proposals = []
@@ -142,7 +143,7 @@ def compare(cluster_version: int, has_users: bool, steps: list) -> None:
 def test_what_programs_send_takes_the_shortcut(proposals: list[Proposal]) -> None:
     """Only the shortcut returns a range. A full quota for other files doesn't matter."""
     store = new_store()
-    run(store, quota(b"", 999, 9), quota(b"full/", 0, 1), write(b"full/1"), ADD_ANNA)
+    run(store, quota(b"", 999, 9), quota(b"full/", 0, 1), write(b"full/1"), ADD_ANNA, by(ANNA, ADD_ANYONE))
     assert store.apply(0, 1, BytesIO(encode(*proposals))) == range(2, 4)
 
 

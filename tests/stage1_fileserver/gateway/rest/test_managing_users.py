@@ -9,6 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from tests.support.accounts import without_uses
 from tests.support.gateway import Web
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
@@ -37,7 +38,7 @@ class Site:
         return answer
 
     def users(self, user="root"):
-        return {each["name"]: each for each in self.ask(user, "GET", "/users").json["users"]}
+        return {each["name"]: without_uses(each) for each in self.ask(user, "GET", "/users").json["users"]}
 
     def root_client(self):
         return Client(self.server.servers, auth=("root", self.tokens["root"]))
@@ -54,17 +55,26 @@ def site():
         yield site
 
 
-def test_the_first_user_is_an_admin_and_is_told_that_the_cluster_is_still_open():
+def test_the_first_user_is_an_admin_and_shuts_out_everybody_else():
     with server_without_raft() as server:
         site = Site(server)
         assert site.users(None) == {}
         for name, body in (("anna", {"write": [""]}), ("anyone", {"admin": [""]})):
             refused = site.ask(None, "PUT", f"/users/{name}", body)
             assert (refused.status, "first user" in refused.json["detail"]) == (409, True)
+        assert site.add("root", by=None, admin=[""]).json["warnings"] == []
+        assert [*site.users()] == ["root"]
+        assert site.ask(None, "PUT", "/files/a", b"").status == 401
+        assert site.ask(None, "PUT", "/users/second", {"admin": [""]}).status == 401
+
+
+@pytest.mark.usefixtures("released_only")
+def test_in_cluster_version_11_the_first_user_is_told_that_the_cluster_is_still_open():
+    with server_without_raft() as server:
+        site = Site(server)
         (warning,) = site.add("root", by=None, admin=[""]).json["warnings"]
         assert "remove the user anyone" in warning
         assert site.users()["anyone"]["write"] == [""]
-        assert site.ask(None, "PUT", "/users/second", {"admin": [""]}).status == 401
 
 
 def test_a_key_works_until_it_is_replaced_or_revoked(site):
@@ -85,7 +95,7 @@ def test_a_key_works_until_it_is_replaced_or_revoked(site):
     second = site.ask("root", "POST", "/users/app/key")
     assert (works(first.json), works(second.json)) == (False, True)
     assert second.json["key"].encode() not in site.ask("root", "GET", "/users").body
-    assert site.ask("root", "POST", "/users/app/revoke").status == 204
+    assert site.ask("root", "POST", "/users/app/revoke?keys=true").status == 204
     assert not works(second.json)
     assert site.ask("app", "GET", "/files/app/a").status == 200
 
@@ -107,7 +117,7 @@ def test_the_list_is_that_of_the_command(site, tmp_path):
         (tmp_path / "token").write_text(site.tokens[user])
         options = "--servers", site.server.servers[0], "--user", user, "--token-file", tmp_path / "token"
         lines = invoke("fs", *options, "users", "--json").stdout.splitlines()
-        assert site.ask(user, "GET", "/users").json == {"users": [*map(json.loads, lines)]}
+        assert [*site.users(user).values()] == [without_uses(json.loads(line)) for line in lines]
     assert [*site.users("writer")] == ["writer"]
     listed = site.users()["listed"]
     assert site.ask("root", "PUT", "/users/listed", {"read": listed["read"]}).status == 200
@@ -180,12 +190,15 @@ def test_nobody_manages_users_beyond_their_own_folder(site):
         (None, 401, ("root", "member", "missing")),
     ):
         for name in names:
+            actions = ["key", "revoke?keys=true", "revoke?allow_loss=true"]
+            if name != user:  # Everybody may replace their own token.
+                actions.append("token")
             answers = [
                 site.ask(user, "PUT", f"/users/{name}", {"write": ["team/"]}),
                 site.ask(user, "DELETE", f"/users/{name}"),
-                *(site.ask(user, "POST", f"/users/{name}/{action}") for action in ("key", "token", "revoke")),
+                *(site.ask(user, "POST", f"/users/{name}/{action}") for action in actions),
             ]
-            assert [each.status for each in answers] == [status] * 5, (user, name)
+            assert [each.status for each in answers] == [status] * len(answers), (user, name)
     for name in ("boss", "member", "new", "anyone"):
         for prefix in ("", "team*", "other/"):
             assert site.ask("boss", "PUT", f"/users/{name}", {"read": [prefix]}).status == 403

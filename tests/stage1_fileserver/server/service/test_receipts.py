@@ -7,7 +7,7 @@ from io import BytesIO
 
 import pytest
 
-from fileserver.model.access.users import Author
+from fileserver.model.access.users import ANYONE, WRITE, Author, User
 from fileserver.model.commands import (
     NOTE_BYTES_MAX,
     AddToCounter,
@@ -180,6 +180,7 @@ def test_long_receipts_fill_the_share_of_keys_sooner(note_bytes: int, is_ratione
 def test_a_flood_of_keys_holds_up_only_the_new_keys_of_its_user() -> None:
     server = Server(keys_bytes_max=1)
     run(server.backend.store, SetUser(b"root", b"admin\ntoken a b", exists=False), once=None)
+    server.backend.store.users.put(User(ANYONE, 0, b"", ((WRITE, b""),)))
     flooder = gateway_of(server)
     flooder.asks(keyed_write(0))
     server.service.tick()

@@ -187,6 +187,7 @@ def test_of_a_public_object_only_the_present_content_is_open(s3, send):
 
 def test_a_signature_counts_as_soon_as_there_are_users(servers, s3, send, files):
     files.users.add("root", admin=[""])
+    files.users.change("anyone", read=[""])
     with s3_client(servers, files.users.new_key("root")) as signer:
         url = signer.generate_presigned_url("get_object", {"Bucket": "b", "Key": "k"})
     assert send("GET", url, PICTURE).body == send("GET", url, PAGE).body == b"content"

@@ -46,6 +46,7 @@ def test_revalidation_neither_lifts_a_sandbox_nor_blocks_a_player(server, files)
 def test_overrides_need_a_signature_from_the_first_user_on(server, files, parameter):
     assert raw(server, "GET", f"/site/a.js?{parameter}=a/b")[0] == 200
     files.users.add("root", admin=[""])
+    files.users.change("anyone", read=[""])
     for method in ("GET", "HEAD"):
         for target in ("/site/a.js?", "/?file=site/a.js&"):
             assert raw(server, method, f"{target}{parameter}=a/b")[0] == 400
@@ -53,6 +54,7 @@ def test_overrides_need_a_signature_from_the_first_user_on(server, files, parame
 
 def test_the_signature_of_anyone_only_labels_as_a_share_link_does(server, files):
     files.users.add("root", admin=[""])
+    files.users.change("anyone", read=[""])
     asked = {"Bucket": "site", "Key": "a.js", "ResponseContentType": "text/javascript; charset=utf-8"}
     for user, key in (("anyone", "anyone"), ("root", files.users.new_key("root"))):
         with closing(s3_client(server, user, key)) as s3:

@@ -381,7 +381,8 @@ def test_clients_sign_in_by_their_first_set(server: Server, client: Memcached) -
 
     admin = Client(server)
     admin.sends(user(b"root", b"admin") + b"auth root secret\r\n" + user(b"anna", b"write a"))
-    assert admin.takes_all() == b"OK\r\n" * 3
+    admin.sends(b"add-user anyone 5\r\nwrite\r\n")
+    assert admin.takes_all() == b"OK\r\n" * 4
     assert client.asks(b"set a 0 0 11\r\nplain value\r\nget a\r\n") == (
         b"STORED\r\nVALUE a 0 11\r\nplain value\r\nEND\r\n"
     )
