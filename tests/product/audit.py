@@ -11,6 +11,7 @@ from tests.product.model import require
 EVENTS = {
     ("users", "add"): "user set",
     ("users", "change"): "user set",
+    ("users", "grant"): "user set",
     ("users", "set"): "user set",
     ("users", "token"): "user set",
     ("users", "key"): "key set",

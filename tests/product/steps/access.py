@@ -120,6 +120,39 @@ def overlap_and_revoke(world, whose, how):
         world.manage("users", "key", user, into=files / f"{user}.key")
 
 
+@step("users grant", weight=0.7, how=("expire", "revoke"))
+def lock_anna_out(world, how):
+    """End all of anna's access, and let her back in. Before that, she gains a folder and loses it again."""
+    assume(not world.model.lacks_room and not world.unchecked and world.model.tree.files)
+    name, files = next(iter(world.model.tree.files)), world.here.directory
+    assume(not world.model.may("anyone", "read", name))
+    if not world.model.may("anna", "read", name):
+        work_as_anna(world, "read", "")
+    unused = f"{world.top.rstrip('/')}-unused/"
+
+    def readers(path):
+        return {each["name"] for each in json_lines(world.manage("users", "--path", as_argument(path), "--json"))}
+
+    def working_ways():
+        ways = ("fs", "client", "http", "s3")
+        return [way for way in ways if not world.via(way, "read", world.top + name, user="anna").status]
+
+    world.manage("users", "grant", "anna", "--read", unused)
+    require("anna" in readers(unused) & readers(world.top + name), "anna isn't listed as a reader")
+    world.manage("users", "grant", "anna", "--remove", "--read", unused)
+    require("anna" not in readers(unused), "anna has kept a permission that was removed")
+    if how == "expire":
+        world.manage("users", "change", "anna", "--expires", "2001-01-01")
+        require(not (ways := working_ways()), f"an expired user gets in through {ways}")
+        world.manage("users", "change", "anna", "--expires", "never")
+    else:
+        world.manage("users", "revoke", "anna")
+        require(not (ways := working_ways()), f"after a revocation, anna gets in through {ways}")
+        for kind in ("token", "key"):
+            world.manage("users", kind, "anna", into=files / f"anna.{kind}")
+    require(len(ways := working_ways()) == 4, f"anna is back only through {ways}")
+
+
 def _working_secrets(world, name):
     """Return which of anna's secrets can read a file, after checking that ``users`` lists exactly those."""
     working = {
