@@ -119,7 +119,7 @@ except browser.exceptions.ClientError as error:
         after={"site/uploads/anna/a.txt": "hi"},
         prints="AccessDenied",
     ),
-    ("security.md", "TlsFiles"): Scenario(given="token = 'any'", then="print(client.write('a', 'x'))", prints="1"),
+    ("encryption.md", "TlsFiles"): Scenario(given="token = 'any'", then="print(client.write('a', 'x'))", prints="1"),
     ("transactions.md", "def move"): Scenario(
         before={"account/anna": "70", "account/bob": "30"},
         after={"account/anna": "60", "account/bob": "40"},

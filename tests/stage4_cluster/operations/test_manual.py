@@ -28,6 +28,8 @@ PAGES = (
     "bad-day.md",
     "reference/by-hand.md",
     "security.md",
+    "quotas.md",
+    "people.md",
     "operations.md",
     "machines.md",
     "sizing.md",

@@ -26,7 +26,7 @@ from lab.torture.network import namespaces
 from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.mounts import until
 
-PAGES = ("setup.md", "machines.md", "reference/setup.md", "security.md")
+PAGES = ("setup.md", "machines.md", "reference/setup.md", "security.md", "encryption.md", "people.md")
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
 JOIN = "sudo quintet-fileserver join --service"
 LIFETIME_SECONDS = 30

@@ -1,12 +1,14 @@
 """The guides to undo, kept versions, backups and security work on a cluster from ``init``, with TLS and users."""
 
 import re
+import shlex
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from fileserver.client import DeniedError
+from fileserver.client import Client, DeniedError
 from tests.runner import ROOT
 from tests.support.deployment.guides import Reader, examples
 from tests.support.prepared_servers import Site
@@ -118,32 +120,62 @@ def test_the_guide_to_backups_leads_from_one_cluster_to_the_next(reader, tmp_pat
         assert successor.run("quintet-fs read shop/prices.json --at 1") == '{"tea": 3}'
 
 
-def test_an_admin_and_an_ordinary_user_follow_the_guide_to_security(reader, monkeypatch):
-    adding, listing, publishing, *_ = examples("security.md", "Users")
+def test_an_admin_and_an_ordinary_user_follow_the_guides_to_users_quotas_and_encryption(reader, monkeypatch):
+    (adding,) = examples("security.md", "Users and permissions")
     token = reader.follow(adding)[0].strip()
-    reader.follow(listing + publishing)
-    for block in examples("security.md", "Limits"):
-        reader.follow(block)
+    Path("token.txt").write_text("5d81674d4726de28d9347ab676ad06b2b4da313b")
     Path("key.txt").write_text("b4da313b5d81674d4726de28d9347ab676ad06b2")
-    reader.follow(examples("security.md", "Rotating tokens and keys")[0])
+    for heading in ("Users", "Making a folder public", "Provisioning users"):
+        reader.follow(*examples("security.md", heading))
+    for heading in ("Quotas and request limits", "Request limits"):
+        reader.follow(*examples("quotas.md", heading))
     reader.run("quintet-fs write conf/greeting hello")
     reader.run("quintet-fs write public/greeting welcome")
     reader.run("quintet-fs logout")
     assert reader.run("quintet-fs --ca ca.pem --servers 10.0.0.1:8080 read public/greeting") == "welcome"
 
     with monkeypatch.context() as prompt:
-        prompt.setenv("QUINTET_TOKEN", token)  # The old token, in its grace period.
-        assert "conf/" in reader.follow(examples("security.md", "Logging in")[0])[1]
-    status, (curl, _), _ = examples("security.md", "Encryption")[0]
+        prompt.setenv("QUINTET_TOKEN", token)
+        assert "conf/" in reader.follow(*examples("security.md", "Logging in"))[1]
+    status, (curl, _), _ = examples("encryption.md", "Encryption")[0]
     reader.follow([status])
     curl = curl.replace("10.0.0.1:8180", f"127.0.0.1:{reader.server.port + 100}").replace("TOKEN", token)
     assert subprocess.run([*curl.split(), "--noproxy", "*"], capture_output=True, check=True).stdout == b"hello"
 
-    (code,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/security.md").read_text())
+    (code,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/encryption.md").read_text())
     exec(code.replace("10.0.0.1:8080", reader.server.address), names := {"token": token})
     with names["client"] as client:
         assert client.read("conf/greeting").content == b"hello"
-        reader.log_in("admin")
-        reader.follow(examples("security.md", "Revoking")[0])
-        with pytest.raises(DeniedError):
-            client.read("conf/greeting")
+
+
+def test_an_admin_follows_the_guide_to_people(reader):
+    def follow(heading):
+        return reader.follow(examples("people.md", heading)[0])
+
+    def reads(token):
+        with Client(reader.server.address, tls=reader.site.tls, auth=("anna", token)) as client, suppress(DeniedError):
+            return client.read("docs/contract.pdf").content == b"signed"
+        return False
+
+    reader.run("quintet-fs write docs/contract.pdf signed")
+    reader.add_user("bob", "--read docs/")
+    reader.add_user("nightly", "--backup")
+    sent = reader.tokens["anna"] = follow("Somebody joins")[0].strip()
+    reader.log_in("anna")
+    own = reader.follow(examples("people.md", "Somebody joins")[1])[0].strip()
+    assert (reader.run("quintet-fs read docs/contract.pdf"), reads(sent)) == ("signed", False)
+
+    reader.log_in("admin")
+    for heading in ("A team needs another folder", "A contractor gets 90 days", "Somebody leaves"):
+        follow(heading)
+    assert "carla expires 2090-06-" in reader.run("quintet-fs users")
+    new = follow("A laptop is stolen")[1].strip()
+    Path("key.txt").write_text("b4da313b5d81674d4726de28d9347ab676ad06b2")
+    newest = follow("Rotating tokens and keys")[0].strip()
+    assert [*map(reads, (own, new, newest))] == [False, True, True]
+
+    follow("Who can read this?")
+    ((pipeline, _),) = examples("people.md", "Which keys are stale?")[0]
+    listing, query = pipeline.split(" | ", 1)
+    stale = subprocess.run(shlex.split(query), input=reader.run(listing), capture_output=True, text=True, check=True)
+    assert stale.stdout == "anna\n"
