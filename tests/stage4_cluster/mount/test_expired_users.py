@@ -86,6 +86,9 @@ def ways_in(site, machine, token, key, certificate, stack):
         with browser.open(request) as response:
             return response.read()
 
+    def get_object(client):
+        return client.get_object(Bucket="docs", Key="a")["Body"].read()
+
     def by_new_connection():
         with Client(machine.address, tls=site.tls, auth=("anna", token), **options) as client:
             return client.read("docs/a").content
@@ -97,8 +100,8 @@ def ways_in(site, machine, token, key, certificate, stack):
         "certificate": lambda: by_certificate.read("docs/a").content,
         "http": partial(download, web),
         "share link": partial(download, link),
-        "key": lambda: s3.get_object(Bucket="docs", Key="a")["Body"].read(),
-        "temporary key": lambda: temporary.get_object(Bucket="docs", Key="a")["Body"].read(),
+        "key": partial(get_object, s3),
+        "temporary key": partial(get_object, temporary),
         "memcached": by_memcached,
     }
 
