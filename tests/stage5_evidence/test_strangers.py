@@ -178,8 +178,14 @@ def test_strangers_cost_only_their_budget(tmp_path: Path) -> None:
         def log_index() -> int:
             return machine.status()["commit_index"]
 
+        def are_uses_recorded() -> bool:
+            """The first use of each secret adds an entry to the log."""
+            user = json.loads(site.fs(machine, "users", "--json").stdout)
+            return bool(user["token_used"] and user["key_used"])
+
         write()
         read()
+        until(are_uses_recorded, 60)
         server = machine.process.pid
         (gateway,) = children_of(server)
         assert resource.prlimit(gateway, resource.RLIMIT_DATA)[0] == CAP_BYTES

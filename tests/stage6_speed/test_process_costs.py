@@ -229,6 +229,7 @@ async def test_requests_cost_no_more_than_they_did(counted: ProcessCluster, case
         async with signed_in(counted, "operator") as operator:
             assert await operator.ask(set_user("add-user", "root", "admin")) == OK
             assert await operator.ask(set_user("add-user", "anna", "write anna/")) == OK
+            assert await operator.ask(change("add-user", "anyone", b"write")) == OK  # Other cases share the cluster.
     await check_limits(counted, case)
 
 

@@ -68,7 +68,8 @@ def as_anna(line: str) -> str:
 def permissions(machine: Machine) -> list[list[str]]:
     """Return the permissions of all users but the admin, whose names are shortened."""
     rows = [line.split() for line in machine.run("quintet-fs --user operator users").splitlines()]
-    return [[name.rpartition("-")[0] or name, *rest] for name, *rest in rows if name != "admin" and rest[0] != "token"]
+    granted = [row for row in rows if row[0] != "admin" and not row[1].startswith("token")]
+    return [[name.rpartition("-")[0] or name, *rest] for name, *rest in granted]
 
 
 def join(machine: Machine, token: str, options: str = "") -> None:

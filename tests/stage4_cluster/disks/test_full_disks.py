@@ -140,6 +140,8 @@ async def test_whoever_fills_the_disks_can_be_removed(mount: Mount, make_cluster
     address = f"127.0.0.1:{cluster.port(1)}"
     with Client(address) as client:
         token = client.users.add("root", admin=[""])
+    with Client(address, auth=("root", token)) as client:
+        client.users.change("anyone", write=[""])
     await until_read_only(cluster)
     with Client(address, auth=("root", token)) as client:
         client.users.remove("anyone")

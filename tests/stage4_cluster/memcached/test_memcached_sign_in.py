@@ -48,7 +48,9 @@ class Site:
 def site(make_cluster: MakeCluster) -> Iterator[Site]:
     cluster = started(make_cluster, audit_log=True)
     with operator(cluster) as admin:
-        yield Site(cluster, admin, admin.users.add("root", admin=[""]).encode())
+        token = admin.users.add("root", admin=[""])
+        admin.users.change("anyone", write=[""])
+        yield Site(cluster, admin, token.encode())
 
 
 def test_values_that_look_like_sign_ins_are_stored(site: Site) -> None:

@@ -26,6 +26,7 @@ from fileserver.backup.standby.following import Standby
 from fileserver.backup.standby.heartbeat import send_heartbeat
 from fileserver.client import Client, VersionError
 from fileserver.client.session import run
+from tests.support.accounts import lines_without_uses, without_uses
 from tests.support.aged_cluster import FILES, SERVERS, AgedCluster
 from tests.support.clusters import MakeCluster, eventually
 from tests.support.gateway import Answer
@@ -92,7 +93,9 @@ async def test_users_and_limits(aged: AgedCluster, server: int, tmp_path: Path) 
     assert "quota" in aged.run(server, f"{write}b x").stderr
     assert aged.fs(server, "users key anna")
     aged.fs(server, "users remove anna")
-    assert re.fullmatch(r"root admin ''\nroot token set [\d-]+T[\d:.]+Z\n", aged.fs(server, "users"))
+    permission, secret = lines_without_uses(aged.fs(server, "users"))
+    assert permission == "root admin ''"
+    assert re.fullmatch(r"root token set [\d-]+T[\d:.]+Z", secret)
 
 
 @each_server
@@ -247,7 +250,7 @@ async def test_managing_a_user_over_https(aged: AgedCluster, server: int) -> Non
     assert over_https(aged, server, "PUT /users/app", '{"read": ["other/"]}').status == 201
     assert over_https(aged, others(server)[0], "PUT /users/app", '{"read": ["shop/"]}').status == 200
     listed = over_https(aged, server, "GET /users").json["users"]
-    assert listed == json_from(aged, server, "users")
+    assert [*map(without_uses, listed)] == [*map(without_uses, json_from(aged, server, "users"))]
     issued = over_https(aged, server, "POST /users/app/key").json
     assert issued["endpoint"].startswith("https://127.0.0.1:")
     port = int(issued["endpoint"].rpartition(":")[2])

@@ -72,7 +72,7 @@ async def test_all_servers_say_who_changed_what(make_cluster: MakeCluster, monke
         common | each
         for each in (
             {"event": "user set", "name": "anna", "settings": "write shop/", "token": "set"},
-            {"event": "key set", "name": "anna"},
+            {"event": "key set", "name": "anna", "old_kept_seconds": "0"},
             {"event": "user set", "name": "anna", "settings": "write shop/\nrequests 7"},
             {"event": "user set", "name": "anna", "old_kept_seconds": "60", "token": "set"},
             {"event": "quota set", "name": "shop/", "bytes": "0", "files": "5"},
@@ -226,7 +226,7 @@ async def test_http_leaves_the_same_lines_as_the_command_and_no_secrets(make_clu
         for name in ("typed", "sent")
     )
     assert sent == typed
-    assert (len(sent), len(secrets)) == (len(steps) - 1, 3), "the repetition changes nothing"
+    assert (len(sent), len(secrets)) == (len(steps), 3), "the repetition logs nothing, and revoking two events"
     await cluster.stop(1)
     logs = cluster.log(1) + "".join(path.read_text() for path in cluster.place(1).glob("*.log"))
     assert "/users/sent/key" in logs

@@ -18,6 +18,7 @@ import pytest
 from botocore.config import Config
 
 from fileserver.client import Client
+from tests.support.accounts import lines_without_uses
 from tests.support.aged_cluster import FILES, RESTARTED, SERVERS, AgedCluster
 from tests.support.clusters import MakeCluster, ProcessCluster, noise, program_command, program_environment
 from tests.support.deployment.manual import local_restic_recipe
@@ -134,7 +135,7 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
         last = seen_in(shop)
     old.run(job, saving)
     queries = "quintet-fs users; quintet-fs quota; quintet-fs list media/; quintet-fs versions shop/prices.json"
-    answers = old.run(root, queries)
+    answers = lines_without_uses(old.run(root, queries))
 
     aged.kill(*aged.running)
     for place in (*aged.directory.glob("server-*"), aged.certificates, tmp_path / "backups", tmp_path / "cache"):
@@ -145,7 +146,7 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
     await cluster.start()
     new = Site(tmp_path, cluster.port(1))
     new.run(None, restoring)
-    assert new.run(root, queries) == answers
+    assert lines_without_uses(new.run(root, queries)) == answers
     for user in (None, job, ("anna", "wrong")):
         new.run(user, "quintet-fs write shop/x x", status=2)
     new.run(anna, "quintet-fs read mark", status=2)

@@ -226,7 +226,7 @@ def test_a_service_is_found_in_its_usual_directories(tmp_path: Path) -> None:
         [*isolated, script], cwd=tmp_path, env=program_environment(), capture_output=True, check=False, timeout=120
     )
     assert done.returncode == 0, done.stderr
-    assert b"2 users" in done.stdout
+    assert b"1 user" in done.stdout
 
 
 @pytest.mark.timeout(280)

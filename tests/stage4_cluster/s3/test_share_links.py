@@ -83,6 +83,7 @@ def test_without_users_a_link_still_expires(servers, operator, fetch):
 def test_links_without_a_user_last_while_anyone_may_read(servers, operator, fetch):
     before = operator.share("b/a")
     operator.users.add("root", admin=[""])
+    operator.users.change("anyone", read=[""])
     with Client(servers.servers, tls=servers.tls) as stranger:
         urls = [before, stranger.share("b/a"), operator.share("b/a")]
         assert [fetch(url)[0] for url in urls] == [200] * 3

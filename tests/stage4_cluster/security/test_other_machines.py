@@ -114,6 +114,9 @@ def serve_without_users(directory: Path) -> None:
         assert all(status == 403 and names_remedies(body) for status, body in refusals), refusals
 
         token = client.users.add("root", admin=[""])
+        assert http_from(PUBLIC, "/files/b/a")[0] == 401
+        with Client(f"{SERVER}:8080", auth=("root", token)) as root:
+            root.users.change("anyone", read=[""])
         assert http_from(PUBLIC, "/files/b/a") == (200, b"1")
         with socket.create_connection((SERVER, 8080), 30, (PUBLIC, 0)) as watcher:
             watcher.sendall(b"watch\r\n")

@@ -135,7 +135,7 @@ def test_revoking_a_user_ends_only_that_users_join_tokens(single):
     with single.admin(first) as admin:
         with Client([first.address], tls=single.tls, auth=("dora", admin.users.add("dora", admin=[""]))) as dora:
             earlier, admins = (run(each.session.call(Invite(60))).values["token"] for each in (dora, admin))
-            assert single.fs(first, "users", "revoke", "dora").returncode == 0
+            assert single.fs(first, "users", "revoke", "dora", "--keys").returncode == 0
             later = run(dora.session.call(Invite(60))).values["token"]
         assert "has since lost a secret" in refusal(single, earlier)
         for text in (admins, later):
