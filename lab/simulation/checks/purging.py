@@ -27,7 +27,7 @@ def purge(model: ModelState, command: c.Purge) -> int | Error:
         if error := model.protecting.refusal(found):
             return error
         del found[PURGED_AT_ONCE:]
-        if len(found) < PURGED_AT_ONCE:
+        if net.count_purged(model, {*names}, len(found)) < PURGED_AT_ONCE:  # Otherwise the client has to repeat it.
             _erase(model, names, 1, model.version)
     else:
         names = [name]
