@@ -10,19 +10,18 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fileserver.backup.visible_settings import VisibleSettings, settings_for_admin, settings_for_user
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.explicit_prefixes import starred
-from fileserver.client.session import Session, expect
+from fileserver.client.session import Session
 from fileserver.model.access.domain import Domain
 from fileserver.model.access.revocations import RevokedSecrets
 from fileserver.model.access.users import ANYONE, Permission, Rights, User
-from fileserver.model.answers import Status
 from fileserver.model.files import Name
 from fileserver.model.formats.record_kinds import KINDS, BucketLifecycle, ConfiguredBucket, FileGaps, RuleGaps
 from fileserver.model.formats.settings import settings_records
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.names import text_of
-from fileserver.model.queries import GetRights
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import NO_SETTINGS, TLS_ONLY
 from fileserver.model.schema import schema_of
@@ -68,7 +67,7 @@ async def missing_settings(source: Session, target: Session, prefix: Name) -> li
 
 
 async def _is_admin(session: Session) -> bool:
-    return bool(expect(Status, await session.call(GetRights())).values["is_admin"])
+    return bool((await rights_of(session))["is_admin"])
 
 
 def _compare(source: VisibleSettings, target: VisibleSettings, prefix: Name) -> Iterator[str]:

@@ -17,7 +17,9 @@ from urllib.parse import unquote
 from fileserver.cli.common import fail
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, DeniedError
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.arguments import encode_any_name, encode_name
+from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import is_too_long, name_of, path_of
 
@@ -127,7 +129,13 @@ def _is_path_of_other_file(client: Client, typed: bytes, exists: Lookup = exists
     if path_of(typed) == typed:
         return False
     other = name_of(typed)
-    return not is_too_long(other) and exists(client, other)
+    return not is_too_long(other) and not _is_hidden(client, other) and exists(client, other)
+
+
+def _is_hidden(client: Client, name: bytes) -> bool:
+    """Return whether a user's permissions exclude a file or folder. A lookup would leave a denial in the audit log."""
+    readable = [each.encode() for each in run(rights_of(client.session))["read"]]
+    return bool(readable) and not any(name.startswith(each) or each.startswith(name) for each in readable)
 
 
 def _fail_as_ambiguous(

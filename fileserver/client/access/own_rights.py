@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect
 from fileserver.model.answers import Status
@@ -9,7 +12,11 @@ from fileserver.model.files import Name
 from fileserver.model.queries import GetRights
 
 
+async def rights_of(session: AnySession) -> Mapping[str, Any]:
+    """Return who the caller is, and what it may do. Raises ClientError."""
+    return expect(Status, await session.call(GetRights())).values
+
+
 async def writable_prefixes(session: AnySession) -> tuple[Name, ...]:
     """Return the prefixes of the names that the user may change. Raises ClientError."""
-    rights = expect(Status, await session.call(GetRights())).values
-    return tuple(each.encode() for each in rights["write"])
+    return tuple(each.encode() for each in (await rights_of(session))["write"])

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import DeniedError
 from fileserver.client.history.past import AnySession
@@ -17,7 +18,7 @@ from fileserver.model.keeping.kept import KeepRule, RuleState, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.names import name_of
-from fileserver.model.queries import GetRights, ListQuotas, ListUsers
+from fileserver.model.queries import ListQuotas, ListUsers
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, bucket_of
 
@@ -93,7 +94,7 @@ async def read_settings(session: AnySession, prefix: Name = b"") -> PrefixSettin
     """Return the rules that overlap a prefix, and all quotas and users. Raises ClientError."""
     rule_set = await list_rules(session, prefix)
     quotas = expect(answers.Quotas, await session.call(ListQuotas())).quotas
-    rights: Mapping[str, Any] = expect(answers.Status, await session.call(GetRights())).values
+    rights = await rights_of(session)
     users: Sequence[User] = ()
     if rights["is_admin"] or not rights["is_signed_out"]:  # A denial would end up in the audit log.
         with suppress(DeniedError):  # A certificate can name a user that doesn't exist.

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import attrs
 
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.access.users import AsyncUsers, User
 from fileserver.client.core.messages import expect
-from fileserver.client.errors import DeniedError
 from fileserver.client.history.past import AnySession
 from fileserver.model.access.users import ANYONE
 from fileserver.model.answers import Status
@@ -74,9 +73,8 @@ async def list_users(session: AnySession) -> UserListing:
     """Return the users whose permissions the caller could change, and the caller itself."""
     users = AsyncUsers(session)
     found = await users.list()
-    public: Sequence[tuple[str, bytes]] = ()
-    with suppress(DeniedError):  # A user without any permission can still list itself.
-        public = await users.public()
+    may_read = bool((await rights_of(session))["read"])  # A user without any permission can still list itself.
+    public = await users.public() if may_read else ()
     secrets = expect(Status, await session.call(ListSecrets())).values
     return UserListing(found, secrets, public)
 

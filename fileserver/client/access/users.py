@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import builtins
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any
 
 import attrs
 
@@ -30,7 +29,7 @@ from fileserver.model.access.token_hashes import hash_token
 from fileserver.model.access.users import BACKUP, BACKUP_KEYS, BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, Permission
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, RevokeSecrets, SetKey, SetQuota, SetUser
 from fileserver.model.names import text_of
-from fileserver.model.queries import CheckSecret, GetRights, ListQuotas, ListRules, ListUsers
+from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
 
 Prefixes = Iterable[AnyName]
 _TOKEN_BYTES = 24
@@ -323,11 +322,6 @@ async def revoke_secrets(session: AnySession, name: str, *, with_token: bool, is
         commands.insert(1 if is_own else 0, SetUser(encoded, token_setting(""), exists=True))
     for command in commands:
         await session.call(Proposal((command,)))
-
-
-async def rights_of(session: AnySession) -> Mapping[str, Any]:
-    """Return who the caller is, and what it may do."""
-    return expect(answers.Status, await session.call(GetRights())).values
 
 
 async def is_current_secret(session: AnySession, name: str, secret: str, *, is_key: bool) -> bool:

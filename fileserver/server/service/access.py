@@ -288,9 +288,10 @@ class AccessControl:
     def deny(self, caller: Caller, title: str, name: Name = b"") -> Denied:
         """Record that a query was denied, and return the error."""
         caller.tally.refusals += 1
-        bucket = self._store.buckets.settings_of(name + b"/")
-        if self.is_audited and not is_on_the_way(title, name, self.rights(caller), bucket):
-            self._record("denied", caller, caller.author, request=title.encode(), name=name)
+        if self.is_audited:
+            bucket = self._store.buckets.settings_of(name + b"/")
+            if not is_on_the_way(title, name, self.rights(caller), bucket):
+                self._record("denied", caller, caller.author, request=title.encode(), name=name)
         return self.denial(caller)
 
     def denial(self, caller: Caller) -> Denied:

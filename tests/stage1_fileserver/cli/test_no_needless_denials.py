@@ -29,10 +29,13 @@ PERMISSIONS = {
     "admin": {"admin": [FOLDER]},
     "uploader": {"write": [f"{FOLDER}in/"], "read": [FOLDER]},
     "one-file": {"write": [f"{FOLDER}a*"]},
+    "spaced": {"read": ["a b/"]},
+    "backup": {"backup": True},
     "stranger": {"write": ["teams/green/"]},
 }
 DATABASE = b"SQLite format 3\0" + bytes(100)
 COMMANDS = """
+cat a%20b/x
 ls
 ls teams
 ls teams/red
@@ -141,6 +144,7 @@ put local teams/red
 rm -r teams/red
 """.strip().splitlines()
 BEYOND_ADMIN = (
+    "cat a%20b/x",
     "get teams got3 --delete",
     "copy teams/ --to OTHER --yes",
     "cp unlisted/index teams/green/",
@@ -241,7 +245,7 @@ def scene(
         token = operator.users.add(request.param, **PERMISSIONS[request.param])
         key = operator.users.new_key(request.param)
         operator.keep("teams/")
-        for path in ("teams/blue/secret", "teams/blue/given", f"{FOLDER}b", f"{FOLDER}sub/s", f"{FOLDER}in/i"):
+        for path in ("a b/x", "teams/blue/secret", "teams/blue/given", f"{FOLDER}b", f"{FOLDER}sub/s", f"{FOLDER}in/i"):
             operator.write(path, b"x")
         operator.rename("teams/blue/given", f"{FOLDER}given")
         old = operator.write(f"{FOLDER}a", DATABASE)

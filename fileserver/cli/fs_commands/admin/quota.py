@@ -15,12 +15,11 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Count, Size
 from fileserver.client import BadRequestError, Client
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.access.users import Quota
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.explicit_prefixes import explicit_prefix, prefix_to_remove
-from fileserver.client.session import expect, run
-from fileserver.model.answers import Status
-from fileserver.model.queries import GetRights
+from fileserver.client.session import run
 
 
 @click.command()
@@ -82,7 +81,7 @@ def _change_quota(client: Client, typed: bytes, size: int | None, files: int | N
     elif not (size or files):
         raise BadRequestError("a quota needs a limit; remove it with --none")
     is_same = (size, files) == (old_size, old_files)
-    if is_same and expect(Status, run(client.session.call(GetRights()))).values["is_admin"]:  # Others are denied below.
+    if is_same and run(rights_of(client.session))["is_admin"]:  # Others are denied below.
         return False
     client.users.set_quota(typed, bytes_max=size, files_max=files)
     return True

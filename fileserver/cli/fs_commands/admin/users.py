@@ -24,9 +24,10 @@ from fileserver.cli.units import WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.expiries import parse_expiry
 from fileserver.client.access.grants import grant_permissions
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
 from fileserver.client.access.user_listing import UserListing, list_readers, list_users
-from fileserver.client.access.users import explicit_permissions, requested_permissions, revoke_secrets, rights_of
+from fileserver.client.access.users import explicit_permissions, requested_permissions, revoke_secrets
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit

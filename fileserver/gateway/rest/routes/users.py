@@ -10,9 +10,10 @@ from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
 from fileserver.client.access.expiries import NEVER, Expiry, parse_expiry
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import AsyncUsers, explicit_permissions, revoke_secrets, rights_of
+from fileserver.client.access.users import AsyncUsers, explicit_permissions, revoke_secrets
 from fileserver.client.arguments import encode_any_name, encode_client
 from fileserver.client.errors import BadRequestError, DataLossError
 from fileserver.client.session import status_in
