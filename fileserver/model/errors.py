@@ -120,6 +120,7 @@ class Reason(Enum):
     NO_ADMIN = "nobody would have admin permission for all files; give it to a user first"
     ANYONE_CANNOT_EXPIRE = "the user anyone can't expire: remove it when its permissions should end"
     EXPIRY_BEYOND_OWN = "this expiry is later than your own: choose an earlier one, or ask an admin who doesn't expire"
+    LAST_PERMISSION = "without any permission, this user would no longer be yours to manage: remove the user instead"
     TOO_MANY_PERMISSIONS = "a user's permissions can have at most {} bytes: replace several by a shorter prefix"
     TOO_MANY_REPLACEMENTS = "you can replace your own secrets only {} times a day: wait, or ask an admin"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from fileserver.client.access.own_rights import rights_of
 from fileserver.client.access.provisioning import promotion_warnings_among
 from fileserver.client.access.users import explicit_permissions, users_by_name
 from fileserver.client.arguments import encode_client
@@ -33,7 +34,8 @@ async def grant_permissions(
     remaining = []
     for name in dict.fromkeys(names):
         encoded = encode_client(name)
-        if encoded not in users and encoded != ANYONE:
+        # The list omits anyone if it has no permission, but also if it has some that the caller doesn't manage.
+        if encoded not in users and (encoded != ANYONE or (await rights_of(session))["anyone_reads"]):
             raise BadRequestError(f"nothing was changed: {name} isn't a user that you may manage")
         held = users.get(encoded, User(encoded, 0, b"", ())).permissions
         wanted = await explicit_permissions(session, name, typed)

@@ -32,6 +32,7 @@ from fileserver.model.names import text_of
 from fileserver.model.queries import CheckSecret, ListQuotas, ListRules, ListUsers
 
 Prefixes = Iterable[AnyName]
+ANYONE_HAS_NO_SECRET = "the user anyone stands for clients that don't sign in, so it can't have a secret"
 _TOKEN_BYTES = 24
 """Too many to guess, even with the hash."""
 _KEY_BYTES = 20
@@ -318,6 +319,8 @@ async def revoke_secrets(session: AnySession, name: str, *, with_token: bool, is
     encoded = encode_client(name)
     commands: list[SetUser | RevokeSecrets] = [RevokeSecrets(encoded)]
     if with_token:
+        if encoded == users.ANYONE:
+            raise BadRequestError(f"{ANYONE_HAS_NO_SECRET}: remove that user to end public access")
         # The token goes first, or its thief could create another key in between. But callers need their own to the end.
         commands.insert(1 if is_own else 0, SetUser(encoded, token_setting(""), exists=True))
     for command in commands:

@@ -52,7 +52,13 @@ from fileserver.model.errors import Redirect
 
 Handler: TypeAlias = Callable[[Request, Upstream], Awaitable[Response]]
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
-_FOR_NON_WRITERS: Final = ("POST /session", "DELETE /session", "POST /share/*")
+_FOR_NON_WRITERS: Final = (
+    "POST /session",
+    "DELETE /session",
+    "POST /share/*",
+    "POST /users/*/token",
+    "POST /users/*/key",
+)
 """Besides reads, these can succeed without a permission to write. Their bodies are tiny."""
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""

@@ -261,8 +261,10 @@ class UserTable:
         self, rights: Rights, name: Name, listed: Sequence[Permission], date_us: int, *, is_removal: bool
     ) -> bool:
         """Add or remove some of a user's permissions. Return whether that has changed anything."""
-        is_new = name == ANYONE and bool(self.by_name) and name not in self.by_name
-        old = User(name, 0, b"", ()) if is_new else self._to_change(rights, name)
+        if name == ANYONE and self.by_name and not self.by_name.get(name, _NOBODY).permissions:
+            old = self.by_name.get(name, User(name, 0, b"", ()))
+        else:
+            old = self._to_change(rights, name)
         if not rights.cover(listed):
             raise Refused(DENIED)
         if is_removal:
@@ -272,6 +274,11 @@ class UserTable:
             permissions = tuple(dict.fromkeys((*old.permissions, *listed)))
         if permissions == old.permissions:
             return False
+        if name == ANYONE and not (permissions or old.requests_per_second):
+            self.remove(rights, name)
+            return True
+        if name != ANYONE and not rights.cover(permissions):
+            raise Refused(Invalid(Reason.LAST_PERMISSION))
         user = _with_permissions(old, permissions, date_us)
         if not is_removal and len(user.settings) > SETTINGS_BYTES_MAX:
             raise Refused(Invalid(Reason.TOO_MANY_PERMISSIONS, (SETTINGS_BYTES_MAX,)))
@@ -429,7 +436,12 @@ class UserTable:
 
     def _has_admin_with(self, name: Name, user: User | None) -> bool:
         """Return whether somebody may do everything after this user has been replaced."""
-        return any(each != name for each in self._admins) or (user is not None and _is_admin(user))
+        if user is not None and _is_admin(user):
+            return True
+        others = (self.by_name[each] for each in self._admins if each != name)
+        if name in self._admins and not self.by_name[name].is_expired:  # An expired admin can't take over.
+            return any(not each.is_expired for each in others)
+        return any(others)
 
     def _change(self, user: User, stamp: Stamp = _NO_STAMP) -> None:
         """Replace a user. New secrets get the stamp, and the others keep their dates, also as old secrets."""

@@ -232,6 +232,24 @@ def test_grant_changes_several_users_or_none(site):
     assert one_line(done) == "warning: bob still has that access through --write b/"
 
 
+def test_no_command_pretends_to_end_public_access(site):
+    site.add("boss", "--admin", "docs/")
+    site.ok("root", "users", "grant", "anyone", "--read", "docs/", "--read", "other/")
+    assert site.fs("boss", "users", "grant", "anyone", "--remove", "--read", "docs/").returncode == 2
+    assert "remove that user" in one_line(site.fs("root", "users", "revoke", "anyone"))
+    assert site.ask("root", "POST", "/users/anyone/revoke").status == 400
+
+
+def test_repeating_add_does_not_ignore_a_new_expiry(site, tmp_path):
+    def add(*words):
+        return site.fs("root", "users", "add", "anna", "--read", "docs/", "--from", tmp_path / "token", *words)
+
+    (tmp_path / "token").write_text(CHOSEN)
+    assert [add().returncode, add("--expires", "90d").returncode] == [0, 2]
+    site.ok("root", "users", "change", "anna", "--expires", "90d")
+    assert add("--expires", "90d").returncode == 0
+
+
 def test_path_lists_everybody_who_can_read(site):
     def readers(path):
         return site.ok("root", "users", "--path", path).splitlines()

@@ -167,6 +167,8 @@ def test_a_folder_admin_cannot_outlive_their_expiry(people):
     assert people.expire_in(b"root", 60, author=b"boss") == DENIED
     assert people.do(b"boss", SetUser(ANYONE, b"read docs/", exists=False)) == 0
     assert people[ANYONE].expires_us == 0
+    assert people.do(b"boss", Grant(ANYONE, b"admin docs/", False)) == 0
+    assert people.expire_in(b"boss", 0, author=None) == DENIED
     assert people.expire_in(ANYONE, 1) == Invalid(Reason.ANYONE_CANNOT_EXPIRE)
 
 
@@ -208,7 +210,8 @@ def test_a_grant_leaves_the_other_permissions(people):
         (b"boss", Grant(b"root", b"read docs/", False), DENIED),
         (b"boss", Grant(b"anna", b"backup", False), DENIED),
         (b"anna", Grant(b"anna", b"write docs/", False), DENIED),
-        (b"boss", Grant(b"anna", b"read docs/", True), 0),
+        (b"boss", Grant(b"anna", b"read docs/", True), Invalid(Reason.LAST_PERMISSION)),
+        (b"root", Grant(b"anna", b"read docs/", True), 0),
         (b"root", Grant(b"nobody", b"read docs/", False), Invalid(Reason.NO_USER)),
         (b"root", Grant(b"root", b"admin ", True), Invalid(Reason.NO_ADMIN)),
         *(
@@ -221,6 +224,25 @@ def test_who_may_grant_what(people, author, command, result):
     people.add(b"boss", b"admin docs/")
     people.add(b"anna", b"read docs/")
     assert people.do(author, command) == result
+
+
+@pytest.mark.parametrize("has_limit", [False, True])
+def test_a_folder_admin_can_close_a_public_folder_and_open_it_again(people, has_limit):
+    people.add(b"boss", b"admin docs/")
+    if has_limit:
+        people.do(b"root", SetUser(ANYONE, b"requests 9", exists=True))
+    for is_removal in (False, True, False, True):
+        assert people.do(b"boss", Grant(ANYONE, b"write docs/", is_removal)) == 0
+        assert people.may_write(None) != is_removal
+    assert (ANYONE in people.store.users.by_name) == has_limit
+
+
+def test_an_expired_admin_does_not_count_as_the_remaining_one(people):
+    people.add(b"former", b"admin ")
+    people.do(b"root", SetUserWithExpiry(b"former", b"", True, 1, False))
+    assert people.do(b"root", RemoveUser(b"root")) == Invalid(Reason.NO_ADMIN)
+    people.do(b"root", SetUserWithExpiry(b"root", b"", True, 1, False))
+    assert people.do(AS_OPERATOR, RemoveUser(b"former")) == 0
 
 
 def test_grants_cannot_add_up_to_more_than_a_user_can_have(people):

@@ -22,10 +22,16 @@ from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
-from fileserver.client.access.expiries import parse_expiry
+from fileserver.client.access.expiries import Expiry, parse_expiry
 from fileserver.client.access.grants import grant_permissions
 from fileserver.client.access.own_rights import rights_of
-from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, removed_permissions
+from fileserver.client.access.provisioning import (
+    WantedUser,
+    expiry_to_set,
+    plan_user,
+    promotion_warnings,
+    removed_permissions,
+)
 from fileserver.client.access.user_listing import UserListing, list_readers, list_users
 from fileserver.client.access.users import explicit_permissions, requested_permissions, revoke_secrets
 from fileserver.client.explicit_prefixes import starred
@@ -192,7 +198,7 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
                 return
             if error.reason is Reason.USER_EXISTS:
                 advice = "change these with quintet-fs users token and quintet-fs users change"
-                fail(f"{error}, with another token or other permissions: {advice}")
+                fail(f"{error}, with another token or other permissions, or another expiry: {advice}")
             raise
     if token and chosen is None:
         print(token)
@@ -270,7 +276,7 @@ def set_user(
             has_token=not certificate and name != _ANYONE,
             token=chosen,
             key=chosen_key,
-            expiry=parse_expiry(permissions["expires"]) if "expires" in permissions else None,
+            expiry=_expiry_in(permissions),
         )
         plan = run(plan_user(client.session, wanted, cluster.user))
         for command in plan.commands:
@@ -292,6 +298,10 @@ def set_user(
         _tell_of_first_user(cluster_version)
 
 
+def _expiry_in(permissions: dict[str, Any]) -> Expiry | None:
+    return parse_expiry(permissions["expires"]) if "expires" in permissions else None
+
+
 def _as_stored(client: Client, name: str, permissions: dict[str, Any]) -> tuple[Permission, ...]:
     prefixes = [permissions[level] for level in ("read", "write", "admin")]
     typed = requested_permissions(*prefixes, backup=permissions["backup"], backup_keys=permissions["backup_keys"])
@@ -299,10 +309,12 @@ def _as_stored(client: Client, name: str, permissions: dict[str, Any]) -> tuple[
 
 
 def _exists_already(cluster: ClusterAccess, name: str, token: str, permissions: dict[str, Any]) -> bool:
-    """Sign in as a user, and return whether it has these permissions."""
+    """Sign in as a user, and return whether it has these permissions and this expiry."""
     options = cluster.client_options()._replace(auth=(name, token))
     with suppress(DeniedError), Client(**options._asdict()) as client:
         wanted = _as_stored(client, name, permissions)
+        if run(expiry_to_set(client.session, name, _expiry_in(permissions))) is not None:
+            return False
         granted = {level: {prefix for each, prefix in wanted if each == level} for level in LEVELS}
         return any(
             user.name == name
@@ -450,7 +462,7 @@ def revoke(cluster: ClusterAccess, name: str | None, only_keys: bool, all_users:
         if name is None:
             run(client.session.call(Proposal((RevokeSecrets(b""),))))
             return
-        is_own = not only_keys and name == run(rights_of(client.session))["user"]
+        is_own = not only_keys and name == run(rights_of(client.session)).get("user", cluster.user)
         if is_own:
             loss = "this revokes your own token, so another admin or the operator has to let you back in"
             confirm_loss(loss, "Revoke it?", yes=yes, remedy="add --keys to keep the token")

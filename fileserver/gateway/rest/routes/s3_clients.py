@@ -5,8 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 from pathlib import Path
 
-from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET
-from fileserver.client.access.users import AsyncUsers
+from fileserver.client.access.users import ANYONE_HAS_NO_SECRET, AsyncUsers
 from fileserver.client.arguments import encode_client
 from fileserver.client.session import status_in
 from fileserver.config import ClusterConfig

@@ -11,9 +11,9 @@ from urllib.parse import unquote_to_bytes
 
 from fileserver.client.access.expiries import NEVER, Expiry, parse_expiry
 from fileserver.client.access.own_rights import rights_of
-from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
+from fileserver.client.access.provisioning import Plan, plan_permissions
 from fileserver.client.access.user_listing import list_users
-from fileserver.client.access.users import AsyncUsers, explicit_permissions, revoke_secrets
+from fileserver.client.access.users import ANYONE_HAS_NO_SECRET, AsyncUsers, explicit_permissions, revoke_secrets
 from fileserver.client.arguments import encode_any_name, encode_client
 from fileserver.client.errors import BadRequestError, DataLossError
 from fileserver.client.session import status_in
@@ -206,7 +206,7 @@ def _fields(body: bytes, known: Sequence[str], example: str) -> dict[str, Any]:
 
 
 def _expiry(value: Any) -> Expiry:
-    if value is None:  # That is how GET /users shows a user who doesn't expire.
+    if value is None:  # GET /users shows null for a user who doesn't expire.
         return NEVER
     if type(value) is not str:
         raise Problem(
