@@ -27,7 +27,7 @@ class SecretRecord:
     current: str = ""
     """The secret that a start has last set completely, or found in force."""
     last_restore_us: int = 0
-    """That of the cluster at the time. A restore replaces all users, without revoking anything."""
+    """The cluster's last restore at that time. A restore replaces all users, without revoking anything."""
     replaced: tuple[str, ...] = ()
     """The secrets that were still in force when the variable changed."""
 
@@ -47,7 +47,9 @@ class SecretRecord:
         """Return the record with the secrets that a start may be about to replace."""
         users = filter(None, map(store.users.by_name.get, sorted(admins)))
         in_force = [user.token.decode() for user in users if _has_one_secret(user)]
-        return attrs.evolve(self, replaced=(*dict.fromkeys((*self.replaced, *in_force)),)[-HASHES_MAX:])
+        replaced = tuple(dict.fromkeys((*self.replaced, *in_force)))
+        current = "" if self.current in in_force else self.current  # If the start is killed, a rollback has to work.
+        return SecretRecord(current, self.last_restore_us, replaced[-HASHES_MAX:])
 
     def after_change(self, admin: User, store: Store) -> SecretRecord:
         """Return the record once an admin has the secret of the variable as token and key."""
