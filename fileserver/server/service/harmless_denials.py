@@ -25,7 +25,7 @@ def is_on_the_way(title: str, name: Name, rights: Rights, bucket: BucketSettings
     """
     if title in _LOOKUPS:
         folder = name.removesuffix(b"/") + b"/"
-    elif title in ("list", "rules") and name.endswith(FIRST_SUFFIX):  # This asks whether all of a prefix is readable.
+    elif title in ("list", "rules") and name.endswith(FIRST_SUFFIX):  # Clients test a whole prefix that way.
         folder = name.removesuffix(FIRST_SUFFIX)
     elif title == "rules":  # S3 looks up a bucket's rules for its public objects too.
         folder = name
