@@ -133,6 +133,8 @@ class Environment:
         self.history: list[Record] = []
         self.unknown = 0
         """The number of requests whose outcome no client knows."""
+        self.unknown_to_undo: tuple[bytes, ...] = ()
+        """The files of which the undo or revert that has just returned warns that their past is unknown."""
 
     def tell(self, kind: str, who: str, what: str) -> None:
         """Note something that people may want to read."""

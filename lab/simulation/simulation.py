@@ -18,6 +18,7 @@ from itertools import cycle
 from typing import ClassVar
 from unittest.mock import patch
 
+from fileserver.client.undo.planning import UndoPlan
 from fileserver.model.content.blobs import BLOCK_BYTES
 from fileserver.server.resources import compactor, reclaimer, sealing
 from fileserver.server.service.uploads import staging
@@ -185,6 +186,7 @@ class Simulation:
             patch.multiple(staging, RECHECKED_BLOBS=2, TRAVELLING_BYTES_MAX=3 * BLOCK_BYTES),
             patch.object(entry_gate, "LOOKAHEAD", 2),
             patch.object(logging.getLogger("fileserver.client"), "disabled", new=True),  # Clients log warnings.
+            patch.object(UndoPlan, "log_warnings", side_effect=self._note_warnings, autospec=True),
             _tiny_batches() if self.environment.load.corner_cases else nullcontext(),
         ):
             self.start()
@@ -200,6 +202,9 @@ class Simulation:
         if self.environment.load.protectors:
             cluster_version = self.environment.consistency.model.cluster_version
             check_protection_periods(self.environment.seed, cluster_version)
+
+    def _note_warnings(self, plan: UndoPlan) -> None:
+        self.environment.unknown_to_undo = plan.unknown.names
 
     def _check_full_disks(self) -> None:
         seed = self.environment.seed

@@ -82,6 +82,8 @@ class Ending(NamedTuple):
     refused: Collection[bytes] = ()
     """The files in the way, if they have made it fail."""
     is_finished: bool = False
+    unknown: Collection[bytes] = ()
+    """The files that it has left alone, because it can't tell what their writes replaced."""
 
 
 class UndoChecker:
@@ -152,6 +154,7 @@ class _Judge:
             faults[f"fails for {name!r}, which isn't in the way"] = not self._is_in_the_way(name)
         if ending.is_finished:
             names = [name for name in self._changes if self._selected(name) and name not in self._made]
+            names = [name for name in names if not self._may_stay_for_net(name, ending.unknown)]
             faults |= {f"has missed {name!r}": not self._may_stay(name) for name in names}
         yield from (text for text, is_true in faults.items() if is_true)
 
@@ -259,9 +262,22 @@ class _Judge:
 
     def _may_be_kept_as_copy(self, name: bytes) -> bool:
         """Return whether a file may stay because no rule keeps it, and the undo may have skipped a deleted one."""
-        exists = any(each.version for each in self._states_of(name))
-        is_unkept = not all(self._rule_keeps(name))
-        return exists and is_unkept and any(map(self._is_in_the_way, self._deleted_and_left()))
+        return self._is_unkept(name) and any(map(self._is_in_the_way, self._deleted_and_left()))
+
+    def _is_unkept(self, name: bytes) -> bool:
+        """Return whether the undo may have seen a file that no rule keeps."""
+        return any(each.version for each in self._states_of(name)) and not all(self._rule_keeps(name))
+
+    def _may_stay_for_net(self, name: bytes, unknown: Collection[bytes]) -> bool:
+        """Return whether the safety net may have skipped a write to a file, or to a deleted one whose copy it may be.
+
+        That only counts for the files that the undo has named. The net skips no deletion.
+        """
+        first = self._selected(name)[0].transaction[0]
+        is_written = any(each.after.version >= first for each in self._changes[name])
+        is_skipped = name in unknown and is_written
+        may_be_only_copy = self._is_unkept(name) and any(each in unknown for each in self._deleted_and_left())
+        return self._model.is_net_on and (is_skipped or may_be_only_copy)
 
     def _states_of(self, name: bytes) -> list[FileState]:
         """Return the states that the undo may have seen."""

@@ -72,7 +72,7 @@ class UndoingProgram(Program):
             raise
         except ClientError:
             return Ending(0)
-        return Ending(count, is_finished=True)
+        return Ending(count, is_finished=True, unknown=self._environment.unknown_to_undo)
 
     async def _replace_client(self) -> None:
         """Continue under a new name, so that a change that arrives late isn't blamed on the next undo."""
