@@ -151,7 +151,7 @@ def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
 
             press(page, "Admin", "link")
             press(page, "Manage nightly")
-            for key in ("End", "ArrowUp", "Enter"):
+            for key in ("End", "ArrowUp", "ArrowUp", "Enter"):
                 page.keyboard.press(key)
             press(page, "Revoke key and links")
             expect(page.get_by_role("listitem").filter(has_text="nightly")).to_contain_text("No S3 key")

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.errors import DeniedError
-from tests.support.browser import button, expect_copied, held_request, lose_next_response, manage
+from tests.support.browser import button, expect_copied, held_request, lose_next_response, manage, sign_in
 from tests.support.s3_clients import s3_client
 
 
@@ -77,20 +77,45 @@ def test_the_first_user_is_confirmed_and_signed_in(browser, server, operator):
         page.keyboard.type("root\n")
         question = page.get_by_role("dialog", name="Turn on authentication?")
         expect(button(question, "Cancel")).to_be_focused()
+        expect(question).to_contain_text("Everybody who isn't signed in loses access")
         page.keyboard.press("Enter")
         assert names(operator) == []
         button(page, "Add").click()
         button(question, "Add and sign in").click()
         assert accepts(server, "root", shown(page, "Token"))
+        assert shown(page, "Secret key")
+        expect(page.get_by_role("dialog")).not_to_contain_text("Warning")
         page.keyboard.press("Escape")  # A habit must not cost the only copy of a secret.
         button(page, "Done").click()
 
-        manage(page, "anyone", "Remove")
-        expect(page.get_by_role("dialog")).to_contain_text("Everybody who isn't signed in loses access")
-        button(page, "Remove").click()
-        expect(row(page, "anyone")).to_have_count(0)
+        expect(row(page, "root")).to_contain_text("rootyouadmin all files")
+        assert names(operator) == ["root"]
         page.reload()
         expect(row(page, "root")).to_contain_text("rootyouadmin all files")
+
+
+def test_the_first_token_stays_in_view_if_the_page_cannot_sign_in(browser, server, operator):
+    with admin_view(browser, server) as page:
+        page.route("**/session", lambda it: it.fulfill(status=500) if it.request.method == "POST" else it.fallback())
+        button(page, "Add a user").click()
+        page.keyboard.type("root\n")
+        with page.expect_response(lambda response: "/admin" in response.url and not response.ok):
+            button(page, "Add and sign in").click()
+        expect(page.get_by_role("dialog")).to_contain_text("couldn't sign you in")
+        token = shown(page, "Token")
+        button(page, "Done").click()
+        page.unroute("**/session")
+        button(page, "Sign in").click()
+        sign_in(page, "root", token)
+        expect(button(page, "Your name: root. Change it")).to_be_visible()
+
+
+def test_removing_anyone_says_who_loses_access(page, operator):
+    operator.users.add("anyone", read=["photos/"], has_token=False)
+    manage(page, "anyone", "Remove")
+    expect(page.get_by_role("dialog")).to_contain_text("Everybody who isn't signed in loses access")
+    button(page, "Remove").click()
+    expect(row(page, "anyone")).to_have_count(0)
 
 
 def test_a_refused_user_can_be_corrected(page, operator):
@@ -256,7 +281,8 @@ def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operato
 
 def test_admins_are_asked_before_they_lock_themselves_out(page, operator):
     button(page, "Manage root").click()
-    expect(page.get_by_role("menuitem")).to_have_text(["Permissions", "New S3 key", "New token"])
+    offered = ["Permissions", "Expiry", "New S3 key", "New token", "Revoke all secrets"]
+    expect(page.get_by_role("menuitem")).to_have_text(offered)
     page.get_by_role("menuitem", name="Permissions").click()
     page.get_by_label("Access").select_option("read")
     button(page, "Save").click()

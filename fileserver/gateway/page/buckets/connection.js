@@ -12,7 +12,7 @@ import { nameOf } from "./requests.js";
 
 const NO_USERS =
   "This cluster has no users, so any key reaches every bucket. " +
-  "To give an application only this one, first add an admin under Admin, and remove the user anyone.";
+  "To give an application only this one, first add an admin under Admin.";
 
 export async function connectApplication({ buckets, servers, users }, bucket) {
   const title = `Connect an application to ${shownPath(nameOf(bucket))}`;

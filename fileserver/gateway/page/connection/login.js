@@ -10,7 +10,9 @@
  * - `end` when the user has signed out or been replaced, in any tab. This object is of no use afterwards.
  */
 
-import { shellWord } from "../users/scripts.js";
+import { sentence } from "../parts/format.js";
+import { tokenCommand } from "../users/scripts.js";
+import { problemIn } from "./servers.js";
 import { showSignInPage } from "./sign_in_page.js";
 
 const NEVER = new Promise(() => {});
@@ -74,15 +76,16 @@ export class Login extends EventTarget {
   /** Run a request that ends the current sign-in and returns `{token}`, and sign in with that. Return its result. */
   switchTo(servers, user, request) {
     const signIn = async (result) => {
-      // The caller must get the token in any case. If this fails, the next request asks for it.
+      // The caller must get the token in any case. If this fails, the user has to enter it.
       await this.#openSession(servers, { user, token: result.token }).catch(() => {});
+      if (!this.hasUser) this.#isDeclined = true; // The form would cover the only copy of the first user's token.
       return result;
     };
     const explainLoss = (error) => {
       if (!(error.isInDoubt && [401, 403].includes(error.status))) throw error;
       throw new Error(
         `The response with the new token of ${user} was lost. For another token, ask an admin, ` +
-          `or run this on a server's machine: sudo quintet-fs users token ${shellWord(user)}`,
+          `or run this on a server's machine: ${tokenCommand(user)}`,
       );
     };
     const switching = request().then(signIn, explainLoss);
@@ -90,11 +93,15 @@ export class Login extends EventTarget {
     return switching;
   }
 
-  /** Return whether the server accepts a user and a token. */
+  /** Return whether the server accepts a user and a token. Throws its reason if the user has expired. */
   async #openSession(servers, { user, token }) {
     const body = JSON.stringify({ user, token });
-    const { ok, headers } = await servers.request("session", { method: "POST", body, accept: [400, 401] });
-    if (!ok) return false;
+    const { ok, headers, body: answer } = await servers.request("session", { method: "POST", body, accept: [400, 401] });
+    if (!ok) {
+      const { code, detail } = problemIn(answer);
+      if (code === "user_expired") throw new Error(sentence(detail));
+      return false;
+    }
     if (this.hasUser) await deleteCookie(servers); // Each sign-in has its own.
     const shares = this.#own?.user === user ? this.#own.shares : {};
     this.#own = { user, shares: { ...shares, [servers.url("").hostname]: headers.get("Page-Share") } };

@@ -268,7 +268,7 @@ async function probe(server, isLearned, clusterId) {
 }
 
 /** Return the explanation in a problem (RFC 9457), or any other short text. */
-function problemIn(body) {
+export function problemIn(body) {
   try {
     return JSON.parse(body) ?? {};
   } catch {

@@ -1,32 +1,36 @@
-/** What an admin can do with users. Whatever can lock somebody out asks first. */
+/** What admins can do with users, and users with their own secrets. Whatever can lock somebody out asks first. */
 
 import { folderAddress } from "../addresses.js";
 import { ask, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { sentence } from "../parts/format.js";
 import { whyInvalidName } from "../parts/settings.js";
+import { ExpiryEditor } from "./expiry.js";
 import { ADMIN_OF_ALL, PermissionEditor, covers, describePermission } from "./permissions.js";
-import { ANYONE } from "./requests.js";
+import { ANYONE, PEOPLE_SINCE } from "./requests.js";
+import { tokenCommand } from "./scripts.js";
 import { showSecrets } from "./secrets.js";
 
 const OUTSIDERS = "Everybody who isn't signed in";
 const OVERLAPS = { "At once": 0, "In 1 hour": 3600, "In 1 day": 86400, "In 7 days": 7 * 86400 };
 const ONLY_ADMIN = "This is the only admin of all files. Make another user one first.";
+const INHERITED_EXPIRY = "If your own user expires, the new one expires no later.";
 const BACKUPS = "taking backups, which only quintet-fs users change can allow again";
 
 /** Ask for a new user, create it, and show its secrets. The first one becomes the page's own user. */
 export async function addUser(page, isFirst) {
-  const { users, login, servers } = page;
+  const { users, login, rights, servers } = page;
   const properties = { autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
   const field = element("input", { id: "new-user", ...properties });
   const name = () => field.value.trim();
   const editor = new PermissionEditor(page, [isFirst ? ADMIN_OF_ALL : { level: "write", prefix: null }]);
+  const expiry = new ExpiryEditor();
   const wantsKey = element("input", { type: "checkbox", checked: true });
   let added = null;
   const run = async () => {
-    if (isFirst && !(await confirmFirstUser(name()))) return false;
+    if (isFirst && !(await confirmFirstUser(users, name()))) return false;
     if (name() === ANYONE && !(await confirmPublic(editor.permissions))) return false;
-    const add = () => users.add(name(), editor.permissions);
+    const add = () => users.add(name(), editor.permissions, expiry.expires);
     added = await (isFirst ? login.switchTo(servers, name(), add) : add());
     return true;
   };
@@ -37,24 +41,31 @@ export async function addUser(page, isFirst) {
       element("label", { for: field.id }, "Name"),
       field,
       editor.element,
+      expiry.element,
+      ...(isFirst || rights.isAdmin ? [] : [element("p", { class: "hint" }, INHERITED_EXPIRY)]),
       element("label", { class: "choice" }, wantsKey, "Create an S3 key"),
     ],
     buttons: [{ name: "add", text: "Add", kind: "main" }],
-    check: () => whyInvalidUser(name()) ?? editor.whyInvalid(),
+    check: () => whyInvalidUser(name()) ?? editor.whyInvalid() ?? whyInvalidForNewUser(expiry),
     run,
   });
   if (!pressed) return;
   const { token, warnings } = added;
   if (name() === ANYONE) return report(`Added ${ANYONE}`, warnings);
+  if (isFirst && !login.hasUser) warnings.push("the page couldn't sign you in: copy the token, and choose Sign in");
   // The token can't be fetched again, so it is shown even if the key fails.
   const withoutKey = (error) => void warnings.push(`the S3 key wasn't created: ${error.message}`);
   const s3 = wantsKey.checked ? await accessWithNewKey(users, name()).catch(withoutKey) : null;
   await showSecrets(`Added ${name()}`, { token, s3, warnings });
 }
 
+function whyInvalidForNewUser(expiry) {
+  return expiry.whyInvalid() ?? (expiry.isPast ? "The expiry is in the past. Choose a later date." : null);
+}
+
 /** Replace a user's key, and return the `S3Access`. The settings come first, so that their failure loses no key. */
 async function accessWithNewKey(users, name, keepOldSeconds = 0) {
-  const settings = await users.s3Settings();
+  const settings = await users.s3Settings(null, { maySignIn: false }); // The form would hide a new token.
   return { ...settings, accessKey: name, key: await users.newKey(name, keepOldSeconds) };
 }
 
@@ -65,11 +76,13 @@ export function whyInvalidUser(name) {
   return whyInvalidName(name);
 }
 
-function confirmFirstUser(name) {
+async function confirmFirstUser(users, name) {
+  // An older cluster stays open, which the server's warning says afterwards.
+  const shutsOut = (await users.clusterVersion()) >= PEOPLE_SINCE;
   return confirmDanger("Turn on authentication?", "Add and sign in", [
     `Only admins will be able to manage this cluster. The page signs you in as ${name}, so keep the new token.`,
     "S3 clients that use made-up keys will be refused.",
-    `Clients that don't sign in can still read and write all files, until you restrict or remove the user ${ANYONE}.`,
+    shutsOut && `${OUTSIDERS} loses access at once, except to what bucket policies make public.`,
   ]);
 }
 
@@ -120,6 +133,38 @@ function confirmLoss({ name }, lost, losesAdmin) {
   ]);
 }
 
+export async function editExpiry({ users }, user) {
+  const { name } = user;
+  const editor = new ExpiryEditor(user.expires);
+  const isChanged = () => editor.expires !== (user.expires ?? null);
+  const run = async () => {
+    if (!isChanged()) return true;
+    if (!(await confirmExpiry(user, editor))) return false;
+    await users.setExpiry(name, editor.expires);
+    return true;
+  };
+  const effect = "From then on, the user can't sign in, and their keys and share links stop working. The permissions stay.";
+  const pressed = await ask({
+    title: `Expiry of ${name}`,
+    content: [editor.element, element("p", { class: "hint" }, effect)],
+    buttons: [{ name: "save", text: "Save", kind: "main" }],
+    check: () => editor.whyInvalid(),
+    run,
+  });
+  if (pressed && isChanged()) notify(`${editor.expires === null ? "Removed" : "Saved"} the expiry of ${name}`);
+}
+
+function confirmExpiry({ name, isOwn }, { expires, isPast }) {
+  const pastDate = isPast && `That date has passed, so ${name} loses access at once, also on open connections.`;
+  if (isOwn && expires !== null) {
+    return confirmDanger("Set your own expiry?", "Set the expiry", [
+      pastDate,
+      `You are signed in as ${name}. You can't postpone or remove your own expiry; that takes another admin.`,
+    ]);
+  }
+  return !isPast || confirmDanger(`Expire ${name} now?`, "Expire now", [pastDate]);
+}
+
 export async function issueKey({ users }, { name }) {
   // The list on the screen may not yet show a key that another admin has created.
   const hasKey = (await users.list(null, { maySignIn: false })).some((user) => user.name === name && user.has_key);
@@ -158,18 +203,39 @@ export async function issueToken({ users, login, servers }, { name, isOwn }) {
   await showSecrets(`New token for ${name}`, { token });
 }
 
-export async function revoke({ users }, { name, join_tokens: mayAddServers }) {
+export async function revokeKey({ users }, { name, join_tokens: mayAddServers }) {
   const effects = [
     "The S3 key, share links and old secrets stop working at once, also on open connections.",
     mayAddServers && "So do the join tokens that this user has created for new servers.",
-    "The current token stays valid. If it has leaked too, replace it with New token.",
+    "The current token stays valid. If it has leaked too, choose Revoke all secrets instead.",
   ];
   if (!(await confirmDanger(`Revoke the key and links of ${name}?`, "Revoke key and links", effects))) return;
-  await users.revoke(name);
+  await users.revokeKey(name);
   notify(`Revoked the key and links of ${name}`);
 }
 
+export async function revokeAll({ users, login, servers }, { name, isOwn, isOnlyAdmin, join_tokens: mayAddServers }) {
+  const wayBack = isOnlyAdmin
+    ? `There is no other admin, so a new token takes this command on a server's machine: ${tokenCommand(name)}`
+    : "Only another admin can let you back in.";
+  const effects = [
+    "The token, S3 key, share links and old secrets stop working at once, also on open connections.",
+    mayAddServers && "So do the join tokens that this user has created for new servers.",
+    isOwn
+      ? `You are signed in as ${name}, so this signs you out. ${wayBack}`
+      : "The permissions stay, so New token lets the user back in.",
+  ];
+  const title = isOwn ? "Revoke all of your own secrets?" : `Revoke all secrets of ${name}?`;
+  if (!(await confirmDanger(title, "Revoke all secrets", effects))) return;
+  await users.revokeAll(name, { allowLoss: isOwn });
+  if (isOwn) await login.signOut(servers);
+  else notify(`Revoked all secrets of ${name}, including the token`);
+}
+
 export async function removeUser({ users, login, servers }, { name, isOwn, permissions }) {
+  const others = (await users.list(null, { maySignIn: false })).filter((user) => user.name !== name);
+  const exposed = others.filter((user) => [user.token_set_by, user.key_set_by].includes(name)).map((user) => user.name);
+  const exposure = `${name} has set the current token or S3 key of ${exposed.join(", ")}, and may still know it.`;
   const access = permissions.map(describePermission).join(", ");
   const effects = [
     isOwn && `You are signed in as ${name}. This signs you out, and only another admin can let you back in.`,
@@ -178,6 +244,7 @@ export async function removeUser({ users, login, servers }, { name, isOwn, permi
       : "The user's token, S3 key and share links stop working at once. No files are deleted.",
     // In a bucket's view, Remove could be mistaken for removing the user from that bucket.
     access && `This removes the user from the whole cluster (${access}). To take away less, choose Permissions.`,
+    exposed.length > 0 && element("p", { class: "note warn" }, `${exposure} Replace these secrets too.`),
   ];
   if (!(await confirmDanger(isOwn ? "Remove your own user?" : `Remove ${name}?`, "Remove", effects))) return;
   await users.remove(name);

@@ -2,10 +2,11 @@
 
 import { attempt } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
-import { count, exactTime } from "../parts/format.js";
+import { count } from "../parts/format.js";
 import { labelledButton } from "../parts/icons.js";
 import { Menu, menuItem } from "../parts/menu.js";
-import { addUser, editPermissions, issueKey, issueToken, removeUser, revoke } from "./actions.js";
+import { addUser, editExpiry, editPermissions, issueKey, issueToken, removeUser, revokeAll, revokeKey } from "./actions.js";
+import { expiryBadge, factsAbout } from "./descriptions.js";
 import { ADMIN_OF_ALL, covers, describePermission } from "./permissions.js";
 import { ANYONE } from "./requests.js";
 
@@ -58,14 +59,22 @@ export class UserList {
   }
 
   async load() {
-    const { users, login, servers } = this.#page;
+    const { users, login, rights, servers } = this.#page;
     const load = ++this.#loads;
     const found = await users.list(this.#signal);
     const own = await login.user(servers); // Only now, because the first request can make the user sign in.
+    await rights.ready;
     if (load !== this.#loads) return;
     const admins = found.filter(({ name, permissions }) => name !== ANYONE && covers(permissions, ADMIN_OF_ALL));
     const onlyAdmin = admins.length === 1 ? admins[0] : null;
-    this.#users = found.map((user) => ({ ...user, isOwn: user.name === own.name, isOnlyAdmin: user === onlyAdmin }));
+    const isAdministered = ({ prefix }) => rights.administered.some((each) => prefix.startsWith(each));
+    this.#users = found.map((user) => ({
+      ...user,
+      isOwn: user.name === own.name,
+      isOnlyAdmin: user === onlyAdmin,
+      // A folder's admin is listed even if some of their own permissions reach beyond that folder.
+      isManaged: user.name !== own.name || user.permissions.every(isAdministered),
+    }));
     this.#render();
   }
 
@@ -107,9 +116,11 @@ export class UserList {
     const hasRevocable = user.has_key || user.old_secrets?.length > 0 || Boolean(user.join_tokens);
     const items = [
       item("shield", "Permissions", editPermissions),
+      signsIn && item("calendar", "Expiry", editExpiry),
       signsIn && item("key", "New S3 key", issueKey),
       signsIn && item("user", "New token", issueToken),
-      signsIn && hasRevocable && item("close", "Revoke key and links", revoke),
+      signsIn && hasRevocable && item("close", "Revoke key and links", revokeKey),
+      signsIn && (hasRevocable || user.has_token) && item("alert", "Revoke all secrets", revokeAll),
       !user.isOnlyAdmin && item("trash", "Remove", removeUser),
     ];
     const permissions = [
@@ -125,26 +136,14 @@ export class UserList {
         element("h3", {}, user.name, user.isOwn && element("span", { class: "tag" }, "you")),
         permissions.map((text) => element("span", { class: "badge" }, text)),
         permissions.length === 0 && element("span", { class: "hint" }, "no permissions"),
+        expiryBadge(user),
       ),
-      element("small", {}, factsOf(user).join(" · ")),
-      new Menu("Manage", items.filter(Boolean), `Manage ${user.name}`).element,
+      factsAbout(user),
+      user.isManaged && new Menu("Manage", items.filter(Boolean), `Manage ${user.name}`).element,
     );
   }
 }
 
 function reaches({ permissions }, folder) {
   return permissions.some(({ prefix }) => folder.startsWith(prefix) || prefix.startsWith(folder));
-}
-
-function factsOf(user) {
-  const when = (date) => (date ? exactTime(Date.parse(date)) : "at an unknown date");
-  const limit = user.requests_per_second > 0 && `At most ${count(user.requests_per_second)} requests/s`;
-  if (user.name === ANYONE) return ["Everybody has these permissions, without signing in", limit].filter(Boolean);
-  return [
-    user.has_token ? `Token set ${when(user.token_set)}` : "No token",
-    user.has_key ? `S3 key set ${when(user.key_set)}` : "No S3 key",
-    ...(user.old_secrets ?? []).map(({ kind, ends }) => `Old ${kind} valid until ${when(ends)}`),
-    user.join_tokens && "Can add servers",
-    limit,
-  ].filter(Boolean);
 }

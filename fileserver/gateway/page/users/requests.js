@@ -7,6 +7,9 @@ import { LEVELS } from "./permissions.js";
 /** The user whose permissions apply to everybody, without signing in. */
 export const ANYONE = "anyone";
 
+/** From this cluster version, the first user shuts out everybody else, and users can replace their own secrets. */
+export const PEOPLE_SINCE = 12;
+
 export class Users {
   #servers;
 
@@ -22,10 +25,16 @@ export class Users {
     return users.map((user) => ({ ...user, permissions: permissionsOf(user) }));
   }
 
+  async clusterVersion() {
+    return (await this.#servers.request("status", { as: "json", maySignIn: false })).body.cluster_version;
+  }
+
   /** Create a user, and return its `token` and the server's `warnings`. */
-  async add(name, permissions) {
+  async add(name, permissions, expires = null) {
+    // Without the field, older clusters accept the user too, and a folder's admin passes on their own expiry.
+    const settings = { ...listsOf(permissions), ...(expires !== null && { expires }) };
     const wasTaken = (await this.list(null, { maySignIn: false })).some((user) => user.name === name);
-    const { ok, body, isInDoubt } = await this.#put(name, permissions, { "If-None-Match": "*" });
+    const { ok, body, isInDoubt } = await this.#put(name, settings, { "If-None-Match": "*" });
     if (ok) return body;
     if (wasTaken || !isInDoubt) throw new Error(`There is already a user named ${name}. Choose another name.`);
     // An earlier attempt has created the user, and the token was lost with its response.
@@ -40,7 +49,16 @@ export class Users {
     if (current !== undefined && grantsOf(current) !== grantsOf(listed)) {
       throw new Error(`Somebody has changed the permissions of ${name} in the meantime. Cancel, and open them again.`);
     }
-    const { ok, body } = await this.#put(name, permissions, { "If-Match": "*" });
+    return this.#update(name, listsOf(permissions));
+  }
+
+  /** Set a user's expiry to a date or a period such as `90d`, or remove it with null. */
+  async setExpiry(name, expires) {
+    await this.#update(name, { expires });
+  }
+
+  async #update(name, settings) {
+    const { ok, body } = await this.#put(name, settings, { "If-Match": "*" });
     if (!ok) throw new Error(`Somebody has removed ${name} in the meantime.`);
     return body;
   }
@@ -50,8 +68,8 @@ export class Users {
   }
 
   /** Return the `endpoint`, `region` and `ca` for S3 clients, and the number of `servers`. */
-  async s3Settings(signal = null) {
-    return (await this.#servers.request("s3-settings", { as: "json", signal })).body;
+  async s3Settings(signal = null, { maySignIn = true } = {}) {
+    return (await this.#servers.request("s3-settings", { as: "json", signal, maySignIn })).body;
   }
 
   /** Replace a user's S3 key, and return the new one. The old one can stay valid for some seconds. */
@@ -65,14 +83,18 @@ export class Users {
     return (await this.#send("POST", name, "/token", { as: "json" })).body;
   }
 
-  async revoke(name) {
-    await this.#send("POST", name, "/revoke");
+  /** Revoke all of a user's secrets except the current token. */
+  async revokeKey(name) {
+    await this.#send("POST", name, "/revoke?keys=true");
   }
 
-  #put(name, permissions, condition) {
-    const prefixesOf = (level) =>
-      permissions.filter((each) => each.level === level).map(({ prefix, typed }) => typed ?? prefix);
-    const body = JSON.stringify(Object.fromEntries(LEVELS.map((level) => [level, prefixesOf(level)])));
+  /** Revoke all of a user's secrets. Revoking the caller's own needs `allowLoss`. */
+  async revokeAll(name, { allowLoss }) {
+    await this.#send("POST", name, allowLoss ? "/revoke?allow_loss=true" : "/revoke");
+  }
+
+  #put(name, settings, condition) {
+    const body = JSON.stringify(settings);
     const headers = { "Content-Type": "application/json", ...condition };
     return this.#send("PUT", name, "", { body, headers, as: "json", accept: [412] });
   }
@@ -83,6 +105,13 @@ export class Users {
     // Whoever signs in after a 401 hasn't confirmed this change.
     return this.#servers.request(`users/${encodeURIComponent(name)}${action}`, { method, maySignIn: false, ...options });
   }
+}
+
+/** Return the prefixes for each level, as the server takes them. */
+function listsOf(permissions) {
+  const prefixesOf = (level) =>
+    permissions.filter((each) => each.level === level).map(({ prefix, typed }) => typed ?? prefix);
+  return Object.fromEntries(LEVELS.map((level) => [level, prefixesOf(level)]));
 }
 
 function grantsOf({ permissions, backup }) {

@@ -1,4 +1,4 @@
-/** Shell commands that configure an S3 client with an `S3Access`. They also save the cluster's CA, if it has one. */
+/** Shell commands to paste. Those that configure an S3 client with an `S3Access` also save the cluster's CA, if any. */
 
 export const CA_FILE = "quintet-ca.pem";
 
@@ -25,6 +25,11 @@ export function rcloneScript({ endpoint, region, accessKey, key, ca }) {
   // rclone 1.60 refuses to start if this variable is set, but the other programs in the same shell need it.
   const wrapper = 'rclone() { env -u AWS_CA_BUNDLE rclone "$@"; }\n';
   return `${wrapper}${exports(variables)}${trust(ca, "RCLONE_CA_CERT")}`;
+}
+
+/** Return the command with which the operator of a server's machine lets a user back in. */
+export function tokenCommand(user) {
+  return `sudo quintet-fs users token ${shellWord(user)}`;
 }
 
 function exports(variables) {
