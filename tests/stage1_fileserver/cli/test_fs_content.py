@@ -111,13 +111,15 @@ def test_a_file_that_cannot_be_read(fs: Run, tmp_path: Path) -> None:
     assert fs("stat", "in/none").returncode == 1
 
 
-def test_text_that_names_a_file(fs: Run, tmp_path: Path) -> None:
-    """Usually the file was meant."""
+def test_text_that_names_a_file(fs: Run, alone: Address, tmp_path: Path) -> None:
+    """A person has usually meant the file, and a script its name."""
     path = tmp_path / "file"
     path.write_bytes(b"content")
+    status, shown = typed(b"", "fs", "--servers", str(alone), "write", "in/x", str(path))
+    assert status == 0
+    assert f'storing the text "{path}"; to store the file of that name, use --file {path}\n' in shown
     done = fs("write", "in/x", path)
-    assert done.returncode == 0
-    assert done.stderr.decode() == f'storing the text "{path}"; to store the file of that name, use --file {path}\n'
+    assert (done.returncode, done.stderr) == (0, b"")
     assert fs("read", "in/x").stdout == bytes(path)
     assert fs("write", "in/x", tmp_path).stderr == b""
 

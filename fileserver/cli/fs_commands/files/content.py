@@ -64,7 +64,8 @@ def _encode(content: str, name: bytes, *, replaces: bool) -> bytes:
         remote = PurePosixPath(os.fsdecode(path_of(name)))
         if local.name == remote.name or (replaces and local.suffix and local.suffix == remote.suffix):
             fail(f"{quoted} is a local file: store it with --file {quoted}, or pass the text on standard input")
-        warn(f'storing the text "{content}"; to store the file of that name, use --file {quoted}')
+        if is_terminal(sys.stderr):  # Scripts often store the name of a file, as a pointer to a release.
+            warn(f'storing the text "{content}"; to store the file of that name, use --file {quoted}')
     return os.fsencode(content)
 
 
