@@ -11,6 +11,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from fnmatch import fnmatchcase
 from typing import Final, NoReturn, TextIO, TypeAlias
 from urllib.parse import unquote
 
@@ -26,6 +27,7 @@ from fileserver.model.names import is_too_long, name_of, path_of
 Lookup: TypeAlias = Callable[[Client, bytes], bool]
 
 _STAR: Final = b"*"
+_MATCHED_FILES_MAX: Final = 1000
 _S3_SCHEME: Final = b"s3://"
 _SPACE: Final = re.compile(r"(?<=.)%(?:20|C2%A0|E1%9A%80|E2%80%(?:8[0-9A]|AF)|E2%81%9F|E3%80%80)(?=.)")
 """The escape of a space of any width. At either end of a name, a space couldn't be seen."""
@@ -98,15 +100,24 @@ def refuse_other_spelling(client: Client, name: bytes, exists: Lookup) -> None:
     """
     meant = name.removeprefix(_S3_SCHEME)
     stem = meant.rstrip(_STAR)
-    if stem == name or exists(client, name):
+    if (meant == name and _STAR not in name) or exists(client, name):
         return
     with suppress(DeniedError):
+        if _STAR in stem and _matches_a_file(client, meant):
+            why = "a * is no wildcard here; name each file, or a folder"
+            fail(shown(f"{name.decode()} names no existing file, and {why}", sys.stderr), Exit.NO_SUCH_FILE)
         has_matches = stem != meant and bool(client.list(stem, limit=1))
         if not has_matches and not (stem and exists(client, stem)):
             return
         why = "a * is no wildcard here" if stem != meant else "a bucket is a top-level folder"
         advice = f"use {_quoted(stem)}" if stem and exists(client, stem) else "name each file, or a folder"
         fail(shown(f"{name.decode()} names no existing file, and {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
+
+
+def _matches_a_file(client: Client, pattern: bytes) -> bool:
+    """Return whether a pattern such as ``logs/*.gz`` matches one of the first files that begin like it."""
+    files = client.list(pattern.partition(_STAR)[0], limit=_MATCHED_FILES_MAX)
+    return any(fnmatchcase(file.name, pattern) for file in files)
 
 
 def refuse_ambiguous_name(client: Client, argument: str) -> None:

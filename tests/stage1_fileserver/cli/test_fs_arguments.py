@@ -345,3 +345,16 @@ def test_a_setting_for_odd_paths_that_exist_or_may_come_is_accepted(fs, client):
 def test_n_is_no_dry_run_where_other_tools_mean_no_clobber(fs, client, command):
     assert fs(command, "-n", "cache/file", "copied").returncode == 2
     assert not client.exists("copied")
+
+
+def test_a_star_inside_a_name_fails_if_it_would_match_a_file(fs):
+    fs("write", "rotated/app-1.gz", "old")
+    for pattern in ("rotated/*.gz", "rotated/app-*.gz", "*/app-1.gz", "rotated/*.gz*"):
+        done = fs("rm", "-f", pattern)
+        assert done.returncode == 1
+        assert b"a * is no wildcard here" in done.stderr
+    assert fs("rm", "-f", "rotated/*.zip").returncode == 0
+    assert fs("cp", "rotated/app-1.gz", "rotated/a*b").returncode == 0
+    for _ in range(2):
+        assert fs("rm", "-f", "rotated/a*b").returncode == 0
+    assert fs("ls", "rotated/").stdout == b"app-1.gz\n"

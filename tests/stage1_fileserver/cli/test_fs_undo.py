@@ -116,6 +116,9 @@ def test_a_mistyped_folder_is_named(fs, since, path, status):
 
 def test_a_pattern_is_not_reported_as_unchanged(fs, since):
     done = fs("undo", "shop/pri*es", "--since", since)
+    assert done.returncode == 1
+    assert b"a * is no wildcard here" in done.stderr
+    done = fs("undo", "shop/*.missing", "--since", since)
     assert done.returncode == 2
     assert b"not as a pattern" in done.stderr
 
