@@ -69,6 +69,7 @@ _FIELDS: Final = {
     "microseconds": Field((b"*", b"0", b"1000000"), (*NUMBERS, *around(AGE_US_MAX))),
     "versions": Field((b"*", b"0", b"2"), (*NUMBERS, *around(AGE_US_MAX))),
     **dict.fromkeys(("folders", "deleted", "is-prefix", "is-date"), Field((b"0", b"1"), NUMBERS)),
+    **dict.fromkeys(("is-relative", "is-removal"), Field((b"0", b"1"), NUMBERS)),
     "bucket": Field((b"a/", b"b/"), WORDS),
     "details": Field(
         (b"18,1,1,1,2,2,0,1,anna",),
@@ -147,7 +148,10 @@ _CONTENTS: Final = {
     "attributes": "attributes_content",
     "trailer": "attributes_content",
     "add-user": "user_content",
+    "add-user-until": "user_content",
     "change-user": "user_content",
+    "change-user-until": "user_content",
+    "grant": "user_content",
     "import-end": "backup_content",
     "lifecycle": "lifecycle_content",
     "members": "members_content",
@@ -176,7 +180,7 @@ def _forms(usage: str) -> Iterator[str]:
     """Yield the templates of a command, with more and more of its optional fields."""
     command, *words = usage.split()
     names = [word.strip("[<>]") for word in words]
-    if command.endswith(("-user", "-key", "-as")):
+    if command.endswith(("-user", "-user-until", "-key", "-as", "grant")):
         names[0] = "user"
     fields = ["{%s}" % (name if name in _FIELDS else "other") for name in names]
     content = "{{{}}}\r\n".format(_CONTENTS.get(command, "content"))
