@@ -123,6 +123,8 @@ def test_signatures_count_from_the_first_user_until_the_last(open_site):
     site.s3(*root).put_object(Bucket="b", Key="k", Body=b"2")
     assert site.author() == "root"
     assert refusal(read, stranger) == "InvalidAccessKeyId"
+    assert refusal(read, site.s3(signature=UNSIGNED)) == "AccessDenied"
+    site.admin.users.change("anyone", read=["b/"])
     assert read(site.s3(signature=UNSIGNED)) == b"2"
 
     site.admin.users.remove_all()

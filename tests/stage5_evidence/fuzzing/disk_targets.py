@@ -86,6 +86,7 @@ from tests.support.store.commands import (
     rename,
     write,
 )
+from tests.support.store.users import AS_OPERATOR
 
 IDENTITY: Final = StorageIdentity(cluster="demo", server_id=3)
 DIRECTORY: Final = Path("/data")
@@ -440,7 +441,8 @@ def snapshot_examples() -> list[bytes]:
     sealed = encode(*[part(1, b"abc"), propose(SealStaging(1, 2))] * 3, write(b"sealed", 1), copy(b"sealed", b"twin"))
     promised = encode(part(1, b"abc"), propose(StageBlob(1, 40, 1, b"big", 80)))
     rules = propose(SetRule(b"", 1)), quota(b"a", 99), write(b"a", b"one", 9), rename(b"a", b"b")
-    records = encode(*rules, propose(SetUser(b"anna", b"admin ", exists=False)))
+    users = SetUser(b"anna", b"admin ", exists=False), SetUser(b"anyone", b"write ", exists=True)
+    records = encode(*rules, *(by(AS_OPERATOR, propose(each)) for each in users))
     states = ((records,), (), (files,), (files, staged), (big, files, staged), (others,), (sealed,), (promised,))
     return [
         _snapshot_file(_INDEX, _TERM, _state_chunks(state, version))
