@@ -28,7 +28,8 @@ Lookup: TypeAlias = Callable[[Client, bytes], bool]
 
 _STAR: Final = b"*"
 _MATCHED_FILES_MAX: Final = 1000
-_S3_SCHEME: Final = b"s3://"
+_ROOT: Final = r"^(?:s3://|(?:\.{0,2}/)+)"
+"""How an S3 URL or a local path begins. A name may begin like that too, but few do."""
 _SPACE: Final = re.compile(r"(?<=.)%(?:20|C2%A0|E1%9A%80|E2%80%(?:8[0-9A]|AF)|E2%81%9F|E3%80%80)(?=.)")
 """The escape of a space of any width. At either end of a name, a space couldn't be seen."""
 _INVISIBLE: Final = re.compile(r"\\(?:x([0-9a-f]{2})|u([0-9a-f]{4})|U(000[0-9a-f]{5}))")
@@ -51,7 +52,7 @@ def shown(names: str, stream: TextIO | None = None) -> str:
 
 def is_plain(argument: str) -> bool:
     """Return whether an argument has only one reading, whichever files exist."""
-    return not any(each in argument for each in "%*\\") and not argument.startswith(_S3_SCHEME.decode())
+    return not any(each in argument for each in "%*\\") and not re.match(_ROOT, argument)
 
 
 def exists_now(client: Client, name: bytes) -> bool:
@@ -94,13 +95,13 @@ def find_prefix(client: Client, argument: str) -> bytes:
 
 
 def refuse_other_spelling(client: Client, name: bytes, exists: Lookup) -> None:
-    """End the program if a pattern or an S3 URL names no file, but was evidently meant to.
+    """End the program if a pattern, an S3 URL or a local path names no file, but was evidently meant to.
 
     Some commands would otherwise succeed without doing anything, such as ``rm -f`` and ``undo``.
     """
-    meant = name.removeprefix(_S3_SCHEME)
+    meant = re.sub(_ROOT.encode(), b"", name)
     stem = meant.rstrip(_STAR)
-    if (meant == name and _STAR not in name) or exists(client, name):
+    if (meant == name and _STAR not in name) or exists(client, name) or _is_hidden(client, stem.partition(_STAR)[0]):
         return
     with suppress(DeniedError):
         if _STAR in stem and _matches_a_file(client, meant):
@@ -109,7 +110,10 @@ def refuse_other_spelling(client: Client, name: bytes, exists: Lookup) -> None:
         has_matches = stem != meant and bool(client.list(stem, limit=1))
         if not has_matches and not (stem and exists(client, stem)):
             return
-        why = "a * is no wildcard here" if stem != meant else "a bucket is a top-level folder"
+        root = (
+            "a bucket is a top-level folder" if name.startswith(b"s3:") else "the cluster has no root or current folder"
+        )
+        why = "a * is no wildcard here" if stem != meant else root
         advice = f"use {_quoted(stem)}" if stem and exists(client, stem) else "name each file, or a folder"
         fail(shown(f"{name.decode()} names no existing file, and {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
 

@@ -242,6 +242,7 @@ def test_a_command_affects_what_was_named_or_fails(scenes, use, line):
     only_cache, both = {"cache/"}, {"cache/", "cache2/"}
     spellings = {
         **dict.fromkeys(("@cache/*", "@cache/**", "@cache/app*", "s3://@cache/", "s3://@cache/*"), only_cache),
+        **dict.fromkeys(("/@cache/", "./@cache/apple"), only_cache),
         "s3://@cache/apple": only_cache,
         "@cach*": both,
         "@cache": both if isinstance(kind_of(use), Prefix) or use == "notify prefix" else only_cache,

@@ -269,7 +269,7 @@ def test_path_lists_everybody_who_can_read(site):
         assert (
             [line.split()[0] for line in readers("docs")] == [line.split()[0] for line in readers("docs/")] == everybody
         )
-        for wrong in ("docs/*", "s3://docs/a"):
+        for wrong in ("docs/*", "s3://docs/a", "/docs/a"):
             assert site.fs("root", "users", "--path", wrong).returncode == 1
         rows = map(json.loads, site.ok("root", "users", "--path", "docs/hr/pay", "--json").splitlines())
         assert [row["name"] for row in rows] == ["anna", "bob", "nightly", "root"]

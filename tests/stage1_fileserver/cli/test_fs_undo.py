@@ -107,11 +107,11 @@ def test_a_misspelt_user_is_told_who_made_changes(fs, since):
     assert b"scirpt changed nothing there, unlike anna, script" in done.stderr
 
 
-@pytest.mark.parametrize(("path", "status"), [("/shop/", 2), ("s3://shop/", 1), ("shop/*", 1)])
-def test_a_mistyped_folder_is_named(fs, since, path, status):
+@pytest.mark.parametrize("path", ["/shop/", "./shop/", "s3://shop/", "shop/*"])
+def test_a_mistyped_folder_is_named(fs, since, path):
     done = fs("undo", path, "--since", since)
-    assert done.returncode == status
-    assert done.stderr.endswith((b"did you mean 'shop/'?\n", b"use shop/\n"))
+    assert done.returncode == 1
+    assert done.stderr.endswith(b"use shop/\n")
 
 
 def test_a_pattern_is_not_reported_as_unchanged(fs, since):

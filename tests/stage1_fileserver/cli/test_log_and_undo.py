@@ -125,9 +125,9 @@ def test_a_rename_is_marked_and_scripts_still_see_a_write_and_a_delete(cluster):
 
 def test_a_mistyped_folder_is_refused(cluster):
     fs(cluster, "write", "typed/a", "x")
-    for path in "typed", "/typed/":
+    for path, status, advice in ("typed", 2, b"did you mean 'typed/'?"), ("/typed/", 1, b"use typed/"):
         result = fs(cluster, "log", path)
-        assert (result.returncode, b"did you mean 'typed/'?" in result.stderr) == (2, True)
+        assert (result.returncode, advice in result.stderr) == (status, True)
 
 
 def test_a_limit_pages_the_list(cluster):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -15,13 +14,11 @@ import click
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.arguments import ExistingName, Prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.cli.fs_commands.files.targets import plain_path
 from fileserver.cli.fs_commands.instants import WHEN
 from fileserver.cli.fs_commands.json_output import JSON, print_object
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Change, Client, ClientError, Watch
-from fileserver.client.arguments import encode_prefix
 from fileserver.client.history.changes import (
     Mistake,
     change_as_json,
@@ -100,7 +97,7 @@ def log(
         news = client.watch(query.name, with_content=False) if follow else None
         known_since = printer.show_all(client, query)
         if path and not printer.last_version and not follow:
-            _refuse_mistyped(client, path.decode(), query)
+            _refuse_missing_slash(client, path, query)
         if known_since != BEGINNING:
             if query.first:  # A script that continues from a version must not miss changes silently.
                 fail(describe_beginning(known_since), Exit.NO_SUCH_FILE)
@@ -120,14 +117,11 @@ def _query_for(client: Client, path: bytes | None, prefix: bytes | None, period:
     return replace(query, name=prefix or b"", first=first, is_unfiltered=True)
 
 
-def _refuse_mistyped(client: Client, path: str, query: ListChanges) -> None:
-    """Fail if a path such as photos or /photos/ has found nothing, but photos/ would have."""
-    plain = plain_path(path)
-    for meant in dict.fromkeys((plain, plain.removesuffix("/") + "/")):
-        with suppress(ClientError):
-            other = replace(query, name=encode_prefix(os.fsencode(meant)))
-            if meant != path and run(read_part(client.session, other)).changes:
-                fail(shown(f"nothing was changed in {path}: did you mean {meant!r}?", sys.stderr))
+def _refuse_missing_slash(client: Client, path: bytes, query: ListChanges) -> None:
+    """Fail if a path such as photos has found nothing, but photos/ would have."""
+    with suppress(ClientError):
+        if not path.endswith(b"/") and run(read_part(client.session, replace(query, name=path + b"/"))).changes:
+            fail(shown(f"nothing was changed in {path.decode()}: did you mean '{path.decode()}/'?", sys.stderr))
 
 
 def _follow(client: Client, query: ListChanges, news: Watch, printer: _Printer) -> None:

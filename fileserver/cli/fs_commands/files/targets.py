@@ -6,7 +6,6 @@ Any path is valid in the cluster, so they would silently make folders such as ``
 from __future__ import annotations
 
 import os
-import posixpath
 import re
 import shlex
 from typing import Final
@@ -73,10 +72,3 @@ def refuse_remote_target(target: str) -> None:
 def command_line(*words: str) -> str:
     """Return a command of this program as the user would type it."""
     return f"{click.get_current_context().find_root().command_path} {shlex.join(words)}"
-
-
-def plain_path(target: str) -> str:
-    """Return the path in the cluster that a target most likely stands for; empty for the top folder."""
-    target = target.replace(os.sep, "/")
-    path = posixpath.normpath("/" + re.sub(f"^(?:{_ROOT})", "", target)).lstrip("/")
-    return f"{path}/" if path and target.endswith(("/", "/.", "/..")) else path

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import sys
 from collections.abc import Sequence
@@ -32,12 +31,11 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_permanent,
     shown_name,
 )
-from fileserver.cli.fs_commands.files.targets import command_line, plain_path
+from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.instants import WHEN, report_skipped
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ChangedAgainError, Client, ClientError
-from fileserver.client.arguments import encode_prefix
 from fileserver.client.file_revert import describe_files
 from fileserver.client.history.changes import Mistake, encode_author
 from fileserver.client.history.losses import active_net
@@ -144,7 +142,6 @@ def undo(
                     _run(client, job, name)
             _show_result(job, is_done=not is_refused, as_json=as_json)
         if not plan.ready and not plan.skipped:
-            _refuse_mistyped(client, name.decode(), mistake, plan)
             _refuse_empty_selection(name.decode(), mistake, plan)
             warn(_why_nothing(plan, mistake))
         if plan.conflicts and not skips_changed:
@@ -282,19 +279,6 @@ def _print_json(plan: UndoPlan, count: int) -> None:
         "blocked": _paths(plan.blocked),
     }
     print(json.dumps(result))
-
-
-def _refuse_mistyped(client: Client, path: str, mistake: Mistake, plan: UndoPlan) -> None:
-    """Fail if a path such as /photos/ has found nothing, but photos/ would have."""
-    meant = plain_path(path)
-    if plan.authors_in_period or meant == path:
-        return
-    with suppress(ClientError):
-        other = run(
-            plan_undo(client.session, mistake._replace(name=encode_prefix(os.fsencode(meant))), skips_unknown=True)
-        )
-        if other.authors_in_period:
-            fail(shown(f"nothing was changed in {path}: did you mean {meant!r}?", sys.stderr))
 
 
 def _refuse_empty_selection(path: str, mistake: Mistake, plan: UndoPlan) -> None:
