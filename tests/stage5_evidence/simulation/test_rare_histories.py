@@ -8,9 +8,16 @@ from io import BytesIO
 import pytest
 
 from fileserver.model import commands as c
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.locks.lock_marks import LOCK_MARK
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import (
+    KEPT_DEADLINES_SINCE,
+    PREVIOUS_VERSION,
+    SAFETY_NET_SINCE,
+    SUPPORTED_VERSION,
+    USER_LIFECYCLE_SINCE,
+)
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import KEPT, PAST
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
@@ -107,3 +114,24 @@ def test_the_store_handles_versions_that_recorded_no_deadline(history: str) -> N
     assert file is not None
     assert (file.content, file.deadline_us) == (b"data", 0)
     assert [row.content for row in store.kept.index.all_rows() if row.flags & PAST == KEPT] == kept
+
+
+def test_a_touch_leaves_no_record_while_the_net_is_paused() -> None:
+    touches = [c.Touch(b"a", 100), c.Touch(b"a", 0)]
+    pause, resume = c.PauseNet(is_paused=True), c.PauseNet(is_paused=False)
+    compare({SAFETY_NET_SINCE: [c.Write(b"a", b"1", 0), pause, *touches, resume, *touches]})
+
+
+def test_an_expiry_misses_a_user_whose_date_has_changed() -> None:
+    def by_server(command: c.Command) -> c.Proposal:
+        return c.Proposal((command,), author=Author(b"operator", BY_SERVER))
+
+    write = c.Proposal((c.Write(b"a", b"1", 0),), author=Author(b"job", 1))
+    changes = [
+        c.SetUser(b"root", b"admin ", exists=False),
+        by_server(c.SetUserWithExpiry(b"job", b"write a\ntoken salt hash", False, 100_000_000, False)),
+        by_server(c.SetUserWithExpiry(b"job", b"write a", True, 200_000_000, False)),
+        *(by_server(c.ExpireUser(b"job", 100_000_000)), write),
+        *(by_server(c.ExpireUser(b"job", 200_000_000)), write),
+    ]
+    compare({USER_LIFECYCLE_SINCE: changes})
