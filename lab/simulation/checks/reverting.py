@@ -21,7 +21,8 @@ def copy_version(model: ModelState, command: c.Revert | c.CopyVersion) -> int | 
     if current.version != command.version and name in model.draft.undo:
         _, current = model.draft.undo[name]  # What the transaction has replaced isn't kept yet, but can be used.
     file = model.kept.version_of(name, command.version, current)
-    if file is None and isinstance(command, c.Revert):
+    is_from_net = file is None and isinstance(command, c.Revert)
+    if is_from_net:
         file = net.version_of(model, name, command.version)
     if file is None:
         return NOT_FOUND
@@ -31,7 +32,7 @@ def copy_version(model: ModelState, command: c.Revert | c.CopyVersion) -> int | 
     if is_revert and (now.is_lock or is_past_lock):
         return model.held_lock_error(name) or Invalid(Reason.REVERT_OF_LOCK)
     if isinstance(command, c.Revert):
-        return _revert(model, name, file, _reverted_deadline(model, name, file))
+        return _revert(model, name, file, _reverted_deadline(model, name, file), is_from_net=is_from_net)
     file = attrs.evolve(file, attributes=writing.overwriting(model, command.target, file.attributes))
     copy = writing.rewritten(model, file, deadline_us=0)
     if command.target == name:
@@ -120,11 +121,12 @@ def delete_version(model: ModelState, command: c.DeleteVersion) -> int | Error:
     return 0
 
 
-def _revert(model: ModelState, name: bytes, file: FileState, deadline_us: int) -> int:
+def _revert(model: ModelState, name: bytes, file: FileState, deadline_us: int, *, is_from_net: bool = False) -> int:
     new = writing.rewritten(model, file, deadline_us)
     version = model.link(name, new, is_moved=False)
     _note_restored(model, file)
-    model.draft.exempt.append(model.draft.effects[-1])
+    if not is_from_net:  # No quota has counted such a version, so it counts like a write.
+        model.draft.exempt.append(model.draft.effects[-1])
     return version
 
 
