@@ -175,7 +175,7 @@ class HistoryChecker:
                 each = model.moved.get(each, by)
             return each
 
-        purged = model.kept.purged
+        purged = model.kept.purged | model.perhaps_purged
         return version in purged or (version in model.replaced and last_of(version) in map(last_of, purged))
 
     def _may_lack(self, version: int, kept: Kept) -> bool:

@@ -142,6 +142,8 @@ class ModelState:
         """The history may drop content up to this version, because disks were full."""
         self.forgotten_deletes: set[int] = set()
         """For the same reason, it may drop what these changes have deleted."""
+        self.perhaps_purged: set[int] = set()
+        """What unfinished purges have named. The history loses those versions that they have taken from the net."""
         self.cluster_version = PREVIOUS_VERSION
         self.is_net_on = False
         self.is_net_paused = False

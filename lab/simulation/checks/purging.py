@@ -27,8 +27,11 @@ def purge(model: ModelState, command: c.Purge) -> int | Error:
         if error := model.protecting.refusal(found):
             return error
         del found[PURGED_AT_ONCE:]
-        if net.count_purged(model, {*names}, len(found)) < PURGED_AT_ONCE:  # Otherwise the client has to repeat it.
+        count = net.count_purged(model, {*names}, len(found))
+        if count < PURGED_AT_ONCE:  # Otherwise the client has to repeat it.
             _erase(model, names, 1, model.version)
+        elif count > len(found):
+            model.perhaps_purged |= _past_versions(model, names, 1, model.version)
     else:
         names = [name]
         entry = kept.find(name, command.version)
@@ -75,7 +78,11 @@ def erase_one(model: ModelState, name: bytes, entry: Entry | None, version: int)
 
 def _erase(model: ModelState, names: list[bytes], first: int, last: int) -> None:
     """Purge the history of some files from one version to another, except for their current versions."""
-    model.kept.purged |= {
+    model.kept.purged |= _past_versions(model, names, first, last)
+
+
+def _past_versions(model: ModelState, names: list[bytes], first: int, last: int) -> set[int]:
+    return {
         version
         for version, change in model.changes.items()
         if first <= version <= last and change.name in names
