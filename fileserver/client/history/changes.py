@@ -34,7 +34,7 @@ class Mistake(NamedTuple):
     by: bytes | None = None
     only_deletes: bool = False
     undoer: bytes | None = None
-    """The client name under which the undo is made, if that isn't the session's."""
+    """The client name under which the undo is made. A connection may not have introduced itself yet."""
 
 
 class Part(NamedTuple):

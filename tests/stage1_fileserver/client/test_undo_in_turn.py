@@ -97,6 +97,25 @@ def test_only_deletes_leaves_renamed_files_alone(anna, top, size):
     assert {*contents(anna, top)} == {"renamed", "gone", "c"}
 
 
+def test_a_new_connection_knows_which_changes_its_client_has_taken_back(server, anna, app, top):
+    anna.write(top + "x", "good")
+    bad = app.write(top + "x", "bad")
+    undo_one(anna, top, anna.write(top + "x", "edited"))
+    with Client([server], name="anna") as again:
+        assert again.undo(top, bad, by="app") == 1
+    assert contents(anna, top) == {"x": b"good"}
+
+
+def test_a_later_change_is_not_said_to_lie_between_because_an_undo_does(anna, app, top):
+    anna.write(top + "x", "good")
+    first = app.write(top + "x", "bad")
+    undo_one(anna, top, first)
+    app.write(top + "x", "bad again")
+    anna.write(top + "x", "edited")
+    with pytest.raises(ChangedAgainError, match="changed again by anna"):
+        anna.undo(top, first, by="app")
+
+
 def test_a_change_between_those_to_take_back_is_not_called_a_later_one(anna, app, top):
     anna.write(top + "x", "good")
     first = app.write(top + "x", "bad")

@@ -119,7 +119,7 @@ def undo(
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client:
-        mistake = Mistake(name, since, until, encode_author(by), only_deletes)
+        mistake = Mistake(name, since, until, encode_author(by), only_deletes, client.session.name or None)
         try:
             plan = run(plan_undo(client.session, mistake, exclusions, skips_unknown=skips_unknown, warn=warn))
         except MistakenPatternError as error:

@@ -95,7 +95,8 @@ def _with_conflict(
     for detour in reversed(timeline.detours):
         condition = condition_for(state, reversal.name, detour, first, period)
         if condition is None:
-            return changed._replace(changed_by=detour.first.author)
+            is_interleaved = changed.is_interleaved and detour.following is not None
+            return changed._replace(changed_by=detour.first.author, is_interleaved=is_interleaved)
         if condition != HARMLESS:
             assumed.append(condition)
     rename = timeline.last_rename
