@@ -24,7 +24,7 @@ from itertools import chain
 from typing import ClassVar, Final, Generic, TypeAlias
 
 from fileserver.host.process.programs import is_in_image
-from fileserver.model.access.users import Author
+from fileserver.model.access.users import NOT_SIGNED_IN, WITHOUT_USERS, Author
 from fileserver.model.commands import Aborted, Proposal, Result
 from fileserver.model.errors import (
     DENIED,
@@ -38,6 +38,7 @@ from fileserver.model.errors import (
     Reason,
     invalid,
 )
+from fileserver.model.names import text_of
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
 from fileserver.server.frontends.log_entries import entry_for, files_in
@@ -348,7 +349,11 @@ class Conversation(Generic[RequestT]):
         waited_us = service.scheduler.now_us() - self.tally.began_us
         if waited_us >= service.log.least_us and self.tally.protocol != RELAYED:
             files = files_in(request, reply) if service.log.names_files else None
-            service.log.write(entry_for(service.activity.who(self), request, reply, waited_us), files)
+            who = service.activity.who(self)
+            author = self.author
+            if author is not None and author.credential not in (NOT_SIGNED_IN, WITHOUT_USERS):
+                who = who._replace(user=text_of(author.name), name="")  # The secret may have been revoked since.
+            service.log.write(entry_for(who, request, reply, waited_us), files)
 
     def _reply_at_once(self, reply: Reply) -> None:
         """Reply to a request that needs no service."""

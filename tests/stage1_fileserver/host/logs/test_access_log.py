@@ -461,6 +461,12 @@ def test_a_restore_names_its_files(server: Server, tmp_path: Path) -> None:
     assert [users_of(each, lines) for each in ("docs/current", "docs/deleted")] == [{""}] * 2
 
 
+def test_a_change_keeps_its_user_if_the_token_is_revoked_before_the_reply(trial: Trial) -> None:
+    trial.line(f"write <new> 1|x|replace-secret <user> 0 0 69|salt {'0' * 64}")
+    trial.token = trial.operator.users.new_token(trial.user)
+    assert "anna" in users_of(trial.paths["new"], logged(trial))
+
+
 def test_a_flush_names_the_empty_prefix(trial: Trial) -> None:
     trial.memcached("flush_all")
     assert "anna" in users_of("any/file", logged(trial))
