@@ -269,13 +269,16 @@ def _key_that_signed(
 
 def _unknown_key(access_key: str, temporary: TemporaryKey | None) -> S3Error:
     if temporary is not None:
-        why = "This temporary key is revoked, because its parent no longer has a key."
+        why = "This temporary key is revoked, because its parent no longer has a key, or has expired."
     elif looks_temporary(access_key):
         why = (
             f"A temporary key needs its own, complete session token in {TOKEN_HEADER}, such as from AWS_SESSION_TOKEN."
         )
     else:
-        why = "No user with this name has a key. An admin can make one with quintet-fs users key NAME."
+        why = (
+            "No user with this name has a key, or the user has expired. "
+            "An admin can check that with quintet-fs users, and generate a key with quintet-fs users key NAME."
+        )
     shown = access_key.encode("latin-1").decode("utf-8", "replace")
     return S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=shown)
 

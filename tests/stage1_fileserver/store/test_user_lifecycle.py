@@ -143,6 +143,12 @@ def test_a_date_that_has_passed_takes_effect_at_once_but_not_after_a_jump_of_the
     assert not people.may_write(b"anna")
 
 
+def test_now_takes_effect_at_once_even_after_an_outage(people):
+    people.add(b"anna", b"write docs/")
+    people.do(b"root", SetUserWithExpiry(b"anna", b"", True, 0, True), ahead_us=DAY_US)
+    assert not people.may_write(b"anna")
+
+
 def test_other_changes_leave_the_expiry_alone(people):
     people.add(b"anna", b"write docs/", days=1)
     expires_us = people[b"anna"].expires_us
