@@ -164,7 +164,7 @@ def _fail_if_incomplete(name: str, restored: Backup, *, is_check: bool) -> None:
 
 def _confirm_public(added: Sequence[Permission], *, bar: Bar, yes: bool) -> None:
     loss = f"the backup lets anyone do more without signing in than this cluster does: {_listed(added)}"
-    remedy = "choose another backup"
+    remedy = "if that access is no longer wanted, choose another backup"
     with bar.paused():
         confirm_loss(loss, "Restore it anyway?", yes=yes, remedy=remedy)
 
@@ -230,7 +230,12 @@ def _tell_of_access(settings: ClusterSettings) -> None:
     """Say whom the backup lets in, since that can be more than the cluster had allowed."""
     given = {user.name: user.permissions for user in settings.users if user.name != ANYONE}
     public = public_permissions(settings)
-    if admins := [text_of(name) for name, own in given.items() if ADMIN in dict(own)]:
+    admins = [
+        text_of(name) if (ADMIN, b"") in own else f"{text_of(name)} (folder admin)"
+        for name, own in given.items()
+        if ADMIN in dict(own)
+    ]
+    if admins:
         warn(f"the admins are now: {', '.join(admins)}")
         warn("users, tokens and keys that were removed or replaced after the backup work again: check quintet-fs users")
     if admins or public:
