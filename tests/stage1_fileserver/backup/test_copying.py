@@ -74,8 +74,10 @@ def test_a_pass_lists_and_then_removes_the_differences(source, target, top, copy
 @pytest.mark.parametrize("options", [(), ("--delete",), ("--dry-run",), ("--check",)])
 def test_a_mistyped_prefix_fails(source, top, copy, options):
     source.write(top + "a", "1")
-    done = copy(*options, prefix="/" + top)
+    done = copy(*options, prefix="x" + top)
     assert (done.returncode, done.stdout, b"no file's name begins with" in done.stderr) == (1, b"", True)
+    done = copy(*options, prefix="/" + top)
+    assert (done.returncode, done.stdout, b"no root or current folder" in done.stderr) == (1, b"", True)
 
 
 @pytest.mark.parametrize("has_folder", [False, True])

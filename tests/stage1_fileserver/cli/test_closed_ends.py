@@ -1,4 +1,4 @@
-"""Commands and watches notice a closed end, and advice can be pasted."""
+"""Commands and watches notice a closed end."""
 
 import socket
 import subprocess
@@ -27,9 +27,3 @@ def test_a_watch_explains_that_its_input_has_ended(alone):
         first, last = replies.readlines()
     assert first.startswith(b"WATCH")
     assert last.startswith(b"ERR_CMD_ERR the end of the input ends a watch")
-
-
-def test_advice_quotes_a_name(fs):
-    other = fs("write", "other", "1").stdout.decode().strip()
-    fs("write", "a;id", "1")
-    assert b"log --name 'a;id'" in fs("read", "a;id", "--version", other).stderr

@@ -223,7 +223,7 @@ def test_a_restore_keeps_the_dates_and_says_whom_it_lets_in(fs_as: Run, root: st
     with standalone_server() as new:
         said = invoke("fs", "--servers", str(new), "restore", tmp_path / "backup").stderr.decode()
         listed = invoke("fs", "--servers", str(new), "--user", "root", "users").stdout
-    assert "the admins are now: anna, root\n" in said
+    assert "the admins are now: anna (folder admin), root\n" in said
     assert "replaced after the backup work again" in said
     assert "anyone may: write ''\n" in said
     assert b"anna key set 2" in listed
