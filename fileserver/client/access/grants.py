@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 from fileserver.client.access.own_rights import rights_of
 from fileserver.client.access.provisioning import promotion_warnings_among
 from fileserver.client.access.users import explicit_permissions, users_by_name
 from fileserver.client.arguments import encode_client
+from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError
 from fileserver.client.history.past import AnySession
-from fileserver.model.access.users import ANYONE, LEVELS, Permission, User
+from fileserver.model.access.users import ADMIN, ANYONE, LEVELS, OPERATOR, Permission, User
+from fileserver.model.answers import Status
 from fileserver.model.commands import Grant, Proposal
+from fileserver.model.names import text_of
+from fileserver.model.queries import ListSecrets
 
 
 class Granted(NamedTuple):
     """What `grant_permissions` has done."""
 
     has_changed: bool
-    warnings: list[str]
+    exposed: list[str]
+    """The users whose new permissions reach beyond a folder admin who may know their secrets."""
     remaining: list[tuple[bytes, Permission]]
     """The users who still have what was to be taken away, each with the permission that includes it."""
 
@@ -29,15 +34,17 @@ async def grant_permissions(
 ) -> Granted:
     """Change each user that needs it. Raises BadRequestError before any change if a user or a prefix is wrong."""
     users = await users_by_name(session)
+    admins = {name: user for name, user in users.items() if ADMIN in dict(user.permissions)}
     commands = []
-    warnings = []
+    promoted = []
     remaining = []
     for name in dict.fromkeys(names):
         encoded = encode_client(name)
         # The list omits anyone if it has no permission, but also if it has some that the caller doesn't manage.
         if encoded not in users and (encoded != ANYONE or (await rights_of(session))["anyone_reads"]):
             raise BadRequestError(f"nothing was changed: {name} isn't a user that you may manage")
-        held = users.get(encoded, User(encoded, 0, b"", ())).permissions
+        user = users.get(encoded, User(encoded, 0, b"", ()))
+        held = user.permissions
         wanted = await explicit_permissions(session, name, typed)
         if is_removal:
             kept = [each for each in held if each not in wanted]
@@ -45,12 +52,35 @@ async def grant_permissions(
             changes = [each for each in wanted if each in held]
         else:
             changes = [each for each in wanted if each not in held]
-            warnings += promotion_warnings_among(users, encoded, [*held, *changes])
+            if changes and promotion_warnings_among(admins | {encoded: user}, encoded, [*held, *changes]):
+                promoted.append(name)
         if changes:
             commands.append(Grant(encoded, b"\n".join(b"%b %b" % each for each in changes), is_removal))
+    exposed = await _set_by_folder_admins(session, users, promoted) if promoted else []
     for command in commands:
-        await session.call(Proposal((command,)))
-    return Granted(bool(commands), warnings, remaining)
+        try:
+            await session.call(Proposal((command,)))
+        except BadRequestError as error:
+            if command is not commands[0]:
+                error.args = (f"the users before {text_of(command.name)} were changed, but not that one: {error}",)
+            raise
+    return Granted(bool(commands), exposed, remaining)
+
+
+async def _set_by_folder_admins(session: AnySession, users: Mapping[bytes, User], names: Sequence[str]) -> list[str]:
+    """Return those users who have a secret that isn't known to come from an admin of all files."""
+    details: Mapping[str, Any] = expect(Status, await session.call(ListSecrets())).values
+    admins = [user.name for user in users.values() if (ADMIN, b"") in user.permissions]
+    trusted = {*map(text_of, (OPERATOR, *admins))}
+
+    def is_exposed(name: str) -> bool:
+        own = details.get(name, {})
+        setters = [own.get("token_set_by")] if users[name.encode()].token else []
+        if own.get("has_key"):
+            setters.append(own.get("key_set_by"))
+        return bool(own.get("old_secrets")) or not trusted.issuperset(setters)
+
+    return [*filter(is_exposed, names)]
 
 
 def _includes(permission: Permission, other: Permission) -> bool:

@@ -336,7 +336,7 @@ async def is_current_secret(session: AnySession, name: str, secret: str, *, is_k
     if found["is_revoked"] and not is_current:
         raise BadRequestError(
             f"this {kind} of {name} was revoked, so nothing was changed: "
-            "generate a new one, for example with openssl rand -hex 20"
+            f"leave it out to keep the current {kind}, or generate a new one, for example with openssl rand -hex 20"
         )
     return is_current
 

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from fileserver.client import BadRequestError, Client, DeniedError
+from fileserver.client.access.users import Users
 from fileserver.client.session import run
 from fileserver.model.commands import Proposal, ReplaceSecret, SetBucket
 from fileserver.model.errors import Reason
@@ -230,6 +231,37 @@ def test_grant_changes_several_users_or_none(site):
     assert (site.user("anna")["read"], site.user("anna")["requests_per_second"]) == (["a/"], 500)
     done = site.fs("root", "users", "grant", "bob", "--remove", "--read", "b/c/")
     assert one_line(done) == "warning: bob still has that access through --write b/"
+
+
+def test_grant_warns_only_of_secrets_that_a_folder_admin_may_know(site):
+    site.add("boss", "--admin", "docs/")
+    site.add("anna", "--read", "docs/")
+    for name in ("bob", "carl"):
+        site.add(name, "--read", "docs/", by="boss")
+    done = site.fs("root", "users", "grant", "anna", "bob", "carl", "--read", "payroll/")
+    assert "may know the secrets of bob, carl, whose" in one_line(done)
+    done = site.fs("root", "users", "set", "anna", "--read", "docs/")
+    assert one_line(done) == "removed from anna: --read payroll/"
+
+
+@pytest.mark.parametrize("command", ["add", "change"])
+def test_a_date_in_the_past_is_pointed_out(site, command):
+    if command == "change":
+        site.add("anna", "--read", "docs/")
+    done = site.fs("root", "users", command, "anna", "--read", "docs/", "--expires", "2001-06-30")
+    assert (done.returncode, b"anna has already expired, at 2001-06-" in done.stderr) == (0, True)
+
+
+def test_an_interrupted_replacement_still_prints_the_token(site, monkeypatch):
+    def interrupted(*arguments, replace=Users.new_token, **options):
+        replace(*arguments, **options)
+        raise KeyboardInterrupt
+
+    site.add("anna", "--read", "docs/")
+    monkeypatch.setattr(Users, "new_token", interrupted)
+    done = site.fs("anna", "users", "token", "anna")
+    site.tokens["anna"] = done.stdout.decode().strip()
+    assert (done.returncode != 0, site.can_sign_in("anna")) == (True, True)
 
 
 def test_no_command_pretends_to_end_public_access(site):

@@ -21,7 +21,7 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
-from fileserver.client import BadRequestError, Client, DeniedError
+from fileserver.client import BadRequestError, Client, DeniedError, OutcomeUnknownError
 from fileserver.client.access.expiries import Expiry, parse_expiry
 from fileserver.client.access.grants import grant_permissions
 from fileserver.client.access.own_rights import rights_of
@@ -33,7 +33,7 @@ from fileserver.client.access.provisioning import (
     removed_permissions,
 )
 from fileserver.client.access.user_listing import UserListing, list_readers, list_users
-from fileserver.client.access.users import explicit_permissions, requested_permissions, revoke_secrets
+from fileserver.client.access.users import explicit_permissions, random_token, requested_permissions, revoke_secrets
 from fileserver.client.explicit_prefixes import starred
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
@@ -200,8 +200,10 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
                 advice = "change these with quintet-fs users token and quintet-fs users change"
                 fail(f"{error}, with another token or other permissions, or another expiry: {advice}")
             raise
-    if token and chosen is None:
-        print(token)
+        if token and chosen is None:
+            print(token)
+        if not is_first:  # After the first user, this connection has no rights.
+            _tell_of_expiry(client, name, permissions.get("expires"))
     if is_first:
         _tell_of_first_user(cluster_version)
 
@@ -279,12 +281,14 @@ def set_user(
             expiry=_expiry_in(permissions),
         )
         plan = run(plan_user(client.session, wanted, cluster.user))
+        removed = run(removed_permissions(client.session, name, wanted.permissions)) if plan.commands else []
         for command in plan.commands:
             if is_first and plan.new_token and isinstance(command, SetKey):  # Only the new user is an admin now.
                 with cluster.client_with((name, plan.new_token)) as admin:
                     run(admin.session.call(Proposal((command,))))
             else:
                 run(client.session.call(Proposal((command,))))
+    _tell_of_removed(name, removed)
     for warning in plan.warnings:
         warn(f"warning: {warning}")
     if plan.new_token:
@@ -347,10 +351,27 @@ def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> No
             removed = run(removed_permissions(client.session, name, wanted))
             warnings = run(promotion_warnings(client.session, name, wanted))
         client.users.change(name, **permissions)
-    if removed:
-        warn(f"removed from {name}: {' '.join(map(_as_option, removed))}")
+        if name != cluster.user:  # Callers who have expired can no longer ask.
+            _tell_of_expiry(client, name, permissions.get("expires"))
+    _tell_of_removed(name, removed)
     for warning in warnings:
         warn(f"warning: {warning}")
+
+
+def _tell_of_removed(name: str, removed: list[Permission]) -> None:
+    if removed:
+        warn(f"removed from {name}: {' '.join(map(_as_option, removed))}")
+
+
+def _tell_of_expiry(client: Client, name: str, typed: str | None) -> None:
+    """Say what an expiry has come to, since a wrong year or unit locks the user out."""
+    if typed is None or typed.lower() in ("now", "never"):
+        return
+    details = run(list_users(client.session)).secrets.get(name, {})
+    if details.get("is_expired"):
+        warn(f"warning: {name} has already expired, at {details['expires']}")
+    elif details.get("expires") and is_terminal(sys.stderr):
+        warn(f"{name} expires at {details['expires']}")
 
 
 @users.command()
@@ -372,8 +393,11 @@ def grant(
         prefixes = [[*map(os.fsencode, each)] for each in given]
         typed = requested_permissions(*prefixes, backup=False, backup_keys=False)
         granted = run(grant_permissions(client.session, names, typed, is_removal=is_removal))
-    for warning in granted.warnings:
-        warn(f"warning: {warning}")
+    if granted.exposed:
+        why = (
+            f"a folder admin may know the secrets of {', '.join(granted.exposed)}, whose new permissions reach further"
+        )
+        warn(f"warning: {why}: replace them with quintet-fs users token, and any key with quintet-fs users key")
     for name, permission in granted.remaining:
         warn(f"warning: {text_of(name)} still has that access through {_as_option(permission)}")
     if as_json:
@@ -400,8 +424,15 @@ def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) ->
     With --from, nothing is printed, and running the command again signs nobody out.
     """
     chosen = secret_of("--from", file)
+    new = random_token() if chosen is None else chosen
     with cluster.connected() as client:
-        new = client.users.new_token(name, token=chosen, keep_old_seconds=keep_old)
+        try:
+            client.users.new_token(name, token=new, keep_old_seconds=keep_old)
+        except (KeyboardInterrupt, OutcomeUnknownError):
+            if chosen is None:  # Users who replace their own token have no other way back in.
+                warn("it isn't known whether the token was replaced; if the old one no longer works, use this one")
+                print(new)
+            raise
     try:
         _update_own_login(cluster, name, new)
     finally:
@@ -465,7 +496,10 @@ def revoke(cluster: ClusterAccess, name: str | None, only_keys: bool, all_users:
         is_own = not only_keys and name == run(rights_of(client.session)).get("user", cluster.user)
         if is_own:
             loss = "this revokes your own token, so another admin or the operator has to let you back in"
-            confirm_loss(loss, "Revoke it?", yes=yes, remedy="add --keys to keep the token")
+            remedy = (
+                f"to stay signed in, run quintet-fs users token {shlex.quote(name)} and then repeat this with --keys"
+            )
+            confirm_loss(loss, "Revoke it?", yes=yes, remedy=remedy)
         run(revoke_secrets(client.session, name, with_token=not only_keys, is_own=is_own))
     if not only_keys:
         warn(
