@@ -6,8 +6,9 @@ ever passed in, so no secret needs removing.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -75,6 +76,15 @@ class RequestLog:
             self._slow.write(fields, entry.who.user)  # One stall makes thousands of requests slow.
 
 
+def _end_last_line(path: Path) -> None:
+    """Terminate a line that a power cut has truncated, since it would otherwise swallow the next one."""
+    if path.is_file():  # A link may lead to a pipe.
+        with suppress(OSError), path.open("a+b") as file:
+            file.seek(-1, os.SEEK_END)
+            if file.read(1) != b"\n":
+                file.write(b"\n")
+
+
 @contextmanager
 def request_log(directory: Path, config: ClusterConfig) -> Iterator[RequestLog]:
     """Write the logs that the configuration asks for during a ``with`` block. Each file begins with its first line."""
@@ -84,6 +94,7 @@ def request_log(directory: Path, config: ClusterConfig) -> Iterator[RequestLog]:
             slow = stack.enter_context(JsonLog(LogFile(directory / SLOW_LOG_NAME, config.log_file_bytes)))
         access = None
         if config.access_log:
+            _end_last_line(directory / ACCESS_LOG_NAME)
             file = LogFile(directory / ACCESS_LOG_NAME, config.log_file_bytes)
             access = stack.enter_context(JsonLog(file, _ACCESS_PAUSE_SECONDS))
         yield RequestLog(slow, config.slow_request_us, access)

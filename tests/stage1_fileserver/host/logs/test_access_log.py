@@ -20,6 +20,7 @@ from random import Random
 from typing import Any
 from urllib.parse import quote, urlsplit
 
+import attrs
 import pytest
 
 from fileserver.client import Client, NoSuchFileError
@@ -27,12 +28,14 @@ from fileserver.config import local_cluster
 from fileserver.gateway.rest.app import RestApi
 from fileserver.gateway.s3.api.routing import ROUTE_KEYS
 from fileserver.host.logs.file_trail import NAMES_PER_LINE
+from fileserver.host.logs.request_log import request_log
 from fileserver.model.names import name_of
 from fileserver.protocol.grammar import GRAMMAR
 from tests.support import forms
 from tests.support.downloads import check, require
 from tests.support.effort import first
 from tests.support.mounts import Mounted, require_mounts, until
+from tests.support.ports import free_cluster
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client, temporary_s3_client
 from tests.support.without_raft import Server, server_without_raft
@@ -465,6 +468,14 @@ def test_a_change_keeps_its_user_if_the_token_is_revoked_before_the_reply(trial:
     trial.line(f"write <new> 1|x|replace-secret <user> 0 0 69|salt {'0' * 64}")
     trial.token = trial.operator.users.new_token(trial.user)
     assert "anna" in users_of(trial.paths["new"], logged(trial))
+
+
+def test_a_line_that_a_crash_has_truncated_is_terminated(tmp_path: Path) -> None:
+    config = attrs.evolve(free_cluster(1), access_log=True)
+    for before, after in ("", ""), ("{}\n", "{}\n"), ('{"ti', '{"ti\n'):
+        (tmp_path / "access.log").write_text(before)
+        with request_log(tmp_path, config):
+            assert (tmp_path / "access.log").read_text() == after
 
 
 def test_a_flush_names_the_empty_prefix(trial: Trial) -> None:
