@@ -176,6 +176,6 @@ def test_an_admin_follows_the_guide_to_people(reader):
 
     follow("Who can read this?")
     ((pipeline, _),) = examples("people.md", "Which keys are stale?")[0]
-    listing, query = pipeline.split(" | ", 1)
+    listing, query = pipeline.replace("2027", "2999").split(" | ", 1)
     stale = subprocess.run(shlex.split(query), input=reader.run(listing), capture_output=True, text=True, check=True)
     assert stale.stdout == "anna\n"
