@@ -145,6 +145,7 @@ rm -r teams/red
 """.strip().splitlines()
 BEYOND_ADMIN = (
     "cat a%20b/x",
+    "users --path teams/red/a",
     "get teams got3 --delete",
     "copy teams/ --to OTHER --yes",
     "cp unlisted/index teams/green/",
