@@ -115,7 +115,7 @@ class BlobChecker:
             self._index = index
             needed = _needed_by(store)
             if removed := self._freed_by_next.intersection(needed):
-                raise Violation(f"a server has removed {min(removed)} during entry {index}, which still needs it")
+                raise Violation(f"a server has freed {min(removed)} during entry {index}, which still needs it")
             self._freed_by_next.clear()
             self._needed_until.update(dict.fromkeys(needed, index))
             for blob_id in {*needed} - store.stagings.promised:

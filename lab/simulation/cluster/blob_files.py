@@ -187,7 +187,7 @@ class BlobFiles:
         index = server.node.replica.applied_index + 1
         is_early = blobs.is_needed(blob_id, server.node.raft.persisted_index)
         if blobs.is_needed(blob_id):
-            if not (server.store.is_halfway and blobs.expect_freed(index, blob_id)):
+            if not self._expect_freed(blob_id):
                 raise Violation(f"server {server.server_id} removes {blob_id}, which is still needed")
             is_early = server.node.raft.persisted_index < index
         if is_early:
@@ -196,6 +196,12 @@ class BlobFiles:
             self.note_harm(blob_id)
         if server.environment.consistency.past.limits_vary:
             self.note_harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
+
+    def _expect_freed(self, blob_id: BlobId) -> bool:
+        """Require the entry that the server is applying to free a blob. Return False if it's too late for that."""
+        server = self._server
+        index = server.node.replica.applied_index + 1
+        return server.store.is_halfway and server.cluster.blobs.expect_freed(index, blob_id)
 
     def check_sent(self, message: AnyBlobMessage, receiver: BlobFiles) -> None:
         """Check a message to another server."""
@@ -212,7 +218,8 @@ class BlobFiles:
             self._check_bundle(message)
             return
         blob_id = message.blob_id
-        if message.kind is Kind.GONE and self._server.cluster.blobs.is_needed(blob_id):
+        is_needed = self._server.cluster.blobs.is_needed(blob_id)
+        if message.kind is Kind.GONE and is_needed and not self._expect_freed(blob_id):
             raise Violation(f"{who} says that {blob_id} is gone, and it is still needed")
         if message.kind is Kind.REQUEST:
             self._check_request(blob_id)
