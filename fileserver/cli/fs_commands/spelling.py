@@ -114,7 +114,10 @@ def refuse_other_spelling(client: Client, name: bytes, exists: Lookup) -> None:
             "a bucket is a top-level folder" if name.startswith(b"s3:") else "the cluster has no root or current folder"
         )
         why = "a * is no wildcard here" if stem != meant else root
-        advice = f"use {_quoted(stem)}" if stem and exists(client, stem) else "name each file, or a folder"
+        # The stem of key* is only one of its matches. Spaces mean the same in a name and in a path.
+        is_whole = stem == meant or stem.endswith(b"/")
+        spelt = _quoted(with_spaces(stem.decode()).encode())
+        advice = f"use {spelt}" if is_whole and exists(client, stem) else "name each file, or a folder"
         fail(shown(f"{name.decode()} names no existing file, and {why}; {advice}", sys.stderr), Exit.NO_SUCH_FILE)
 
 

@@ -12,11 +12,10 @@ from fileserver.client.explicit_prefixes import explicit_prefix, is_plain_prefix
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import files_in
 from fileserver.model.files import Name
-from fileserver.model.names import up_to_slash
 from fileserver.model.queries import ListFiles
 
 _URL: Final = b"s3://"
-_foreign_start: Final = re.compile(rb"s3://|\.?/").match
+_foreign_start: Final = re.compile(rb"s3://|(?:\.{0,2}/)+").match
 
 
 def is_ordinary(typed: Name) -> bool:
@@ -40,7 +39,8 @@ async def _refuse_if_misspelled(session: AnySession, prefix: Name) -> None:
     start = _foreign_start(prefix)
     meant = prefix[start.end() :] if start else prefix
     if b"*" in meant:
-        meant = up_to_slash(meant.partition(b"*")[0])
+        stem, _, rest = meant.partition(b"*")
+        meant = b"" if rest.strip(b"*/") else stem  # The stem of tenants/*/public/ would cover much more.
         why = "only one final * is a wildcard"
     elif prefix.startswith(_URL):
         why = "a bucket is a top-level folder"
@@ -48,7 +48,7 @@ async def _refuse_if_misspelled(session: AnySession, prefix: Name) -> None:
         why = "the existing paths don't begin with a slash or a dot"
     else:  # Some programs begin all their names with a slash.
         return
-    advice = f"use {quoted(starred(meant))}" if meant else "name a folder, or use '' for all files"
+    advice = f"use {quoted(starred(meant))}" if meant else "name each folder, or use '' for all files"
     raise BadRequestError(f"the prefix {quoted(starred(prefix))} would cover no file, because {why}: {advice}")
 
 

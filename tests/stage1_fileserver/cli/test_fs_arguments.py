@@ -322,14 +322,22 @@ def test_a_file_can_have_a_star_or_a_url_as_its_name(fs, client):
 
 @pytest.mark.parametrize("prefix", ["cache/**", "cache/*/x/", "cache/*.log*", "s3://cache/", "/cache/", "./cache/"])
 def test_a_setting_that_would_cover_no_file_is_refused(client, prefix):
+    advice = "name each folder" if prefix in ("cache/*/x/", "cache/*.log*") else "use 'cache/'"
     settings = (
         lambda: client.keep(prefix),
         lambda: client.users.set_quota(prefix, files_max=1),
         lambda: client.users.add("anna", read=[prefix]),
     )
     for setting in settings:
-        with pytest.raises(BadRequestError, match=r"would cover no file.*use 'cache/'"):
+        with pytest.raises(BadRequestError, match=f"would cover no file.*{advice}"):
             setting()
+
+
+def test_the_advice_names_neither_fewer_files_nor_another_folder(fs, client):
+    for path in ("stem/key", "stem/key.old", "stem/a b/file"):
+        client.write(path, "")
+    assert fs("rm", "-f", "stem/key*").stderr.endswith(b"name each file, or a folder\n")
+    assert fs("get", "/stem/a b/", "got", "--dry-run").stderr.endswith(b"use 'stem/a b/'\n")
 
 
 def test_a_setting_for_odd_paths_that_exist_or_may_come_is_accepted(fs, client):
