@@ -44,7 +44,9 @@ async def _confirm_origin(transfer: Transfer) -> None:
         f"another cluster, as after a restore. This deletes or replaces {files}, such as {paths[0]}, of which there "
         "may be no other copy"
     )
-    transfer.report.confirm_loss(loss, paths, "upload those that the cluster lacks (--dry-run lists them)")
+    transfer.report.confirm_loss(
+        loss, paths, "if the local files are newer, first upload them with put, without --delete"
+    )
 
 
 def _remember(transfer: Transfer) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import stat
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
@@ -35,7 +36,11 @@ def confirm_emptying(transfer: Transfer, root: bytes, lost: Collection[bytes], *
     paths = [shown(path)[1] for path in lost]
     files = "1 file" if len(paths) == 1 else f"{len(paths):,} files"
     loss = f"{source or 'the cluster'} has no files, so this deletes {files} from {target}, such as {paths[0]}"
-    transfer.report.confirm_loss(loss, paths, "check that the source is the right one, and is mounted or restored")
+    remedy = (
+        "check that the source is the right one, and is mounted or restored; "
+        "if it may be empty, keep a placeholder file in it"
+    )
+    transfer.report.confirm_loss(loss, paths, remedy)
 
 
 def confirm_flattening(
@@ -61,7 +66,7 @@ def confirm_flattening(
         f"there, including {shown(namesake)} and {shown(min(removed - {namesake}))}"
     )
     paths = [shown(path) for path in sorted(extra) if not is_directory(path)]
-    transfer.report.confirm_loss(loss, paths, f"give {shown(namesake)} as the target")
+    transfer.report.confirm_loss(loss, paths, f"give {shlex.quote(shown(namesake))} as the target")
 
 
 def _top_folders(paths: Iterable[bytes]) -> set[bytes]:

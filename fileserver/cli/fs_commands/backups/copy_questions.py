@@ -29,7 +29,7 @@ _PROMPTS: Final = {
     Concern.EMPTY_SOURCE: _Prompt(
         "the source has no files and may be empty or new, so --delete removes {files} from the target",
         "Empty the target?",
-        "check PREFIX, and whether --servers and --to are swapped",
+        "check PREFIX, and whether --servers and --to are swapped; if it may be empty, keep a placeholder file in it",
     ),
     Concern.NEWER_BACKUP: _Prompt(
         "the target was restored from a backup, and this discards its newer version of {files}",
