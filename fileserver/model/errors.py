@@ -119,7 +119,9 @@ class Reason(Enum):
     NO_USER = "there is no user with this name"
     NO_ADMIN = "nobody would have admin permission for all files; give it to a user first"
     ANYONE_CANNOT_EXPIRE = "the user anyone can't expire: remove it when its permissions should end"
-    EXPIRY_BEYOND_OWN = "this expiry is later than your own: choose an earlier one, or ask an admin who doesn't expire"
+    EXPIRY_BEYOND_OWN = (
+        "this expiry is later than your own: choose an earlier one, or ask another admin or the operator"
+    )
     LAST_PERMISSION = "without any permission, this user would no longer be yours to manage: remove the user instead"
     TOO_MANY_PERMISSIONS = "a user's permissions can have at most {} bytes: replace several by a shorter prefix"
     TOO_MANY_REPLACEMENTS = "you can replace your own secrets only {} times a day: wait, or ask an admin"
@@ -163,7 +165,9 @@ class Reason(Enum):
     # Permissions
     NO_PERMISSION = "this needs a permission: sign in, or ask an admin for it"
     WRONG_TOKEN = "there is no such user, or the token is wrong"
-    USER_EXPIRED = "this user has expired: ask an admin to set a later date with quintet-fs users change --expires"
+    USER_EXPIRED = (
+        "this user has expired: an admin or the operator can set a later date with quintet-fs users change --expires"
+    )
     MEMBERS_RESTRICTED = (
         "the members are restricted to the operator: run quintet-fs members on a server's machine, as root"
     )

@@ -26,7 +26,7 @@ class Granted(NamedTuple):
     exposed: list[str]
     """The users whose new permissions reach beyond a folder admin who may know their secrets."""
     remaining: list[tuple[bytes, Permission]]
-    """The users who still have what was to be taken away, each with the permission that includes it."""
+    """The users who still have some of what was to be taken away, each with the permission that includes it."""
 
 
 async def grant_permissions(
@@ -42,13 +42,15 @@ async def grant_permissions(
         encoded = encode_client(name)
         # The list omits anyone if it has no permission, but also if it has some that the caller doesn't manage.
         if encoded not in users and (encoded != ANYONE or (await rights_of(session))["anyone_reads"]):
-            raise BadRequestError(f"nothing was changed: {name} isn't a user that you may manage")
+            raise BadRequestError(f"nothing was changed: there is no user named {name}, or none that you manage")
         user = users.get(encoded, User(encoded, 0, b"", ()))
         held = user.permissions
         wanted = await explicit_permissions(session, name, typed)
         if is_removal:
             kept = [each for each in held if each not in wanted]
-            remaining += [(encoded, each) for each in kept if any(_includes(each, other) for other in wanted)]
+            public = users[ANYONE].permissions if ANYONE in users and encoded != ANYONE else ()
+            for holder, permissions in ((encoded, kept), (ANYONE, public)):
+                remaining += [(holder, each) for each in permissions if any(_overlaps(each, it) for it in wanted)]
             changes = [each for each in wanted if each in held]
         else:
             changes = [each for each in wanted if each not in held]
@@ -64,7 +66,7 @@ async def grant_permissions(
             if command is not commands[0]:
                 error.args = (f"the users before {text_of(command.name)} were changed, but not that one: {error}",)
             raise
-    return Granted(bool(commands), exposed, remaining)
+    return Granted(bool(commands), exposed, [*dict.fromkeys(remaining)])
 
 
 async def _set_by_folder_admins(session: AnySession, users: Mapping[bytes, User], names: Sequence[str]) -> list[str]:
@@ -83,7 +85,9 @@ async def _set_by_folder_admins(session: AnySession, users: Mapping[bytes, User]
     return [*filter(is_exposed, names)]
 
 
-def _includes(permission: Permission, other: Permission) -> bool:
+def _overlaps(permission: Permission, other: Permission) -> bool:
     level, prefix = permission
     other_level, other_prefix = other
-    return level in LEVELS[LEVELS.index(other_level) :] and other_prefix.startswith(prefix)
+    return level in LEVELS[LEVELS.index(other_level) :] and (
+        other_prefix.startswith(prefix) or prefix.startswith(other_prefix)
+    )

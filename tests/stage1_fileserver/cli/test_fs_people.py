@@ -230,7 +230,10 @@ def test_grant_changes_several_users_or_none(site):
     assert [changes("--remove", "--read", "docs/", "--write", "tmp*") for _ in range(2)] == [True, False]
     assert (site.user("anna")["read"], site.user("anna")["requests_per_second"]) == (["a/"], 500)
     done = site.fs("root", "users", "grant", "bob", "--remove", "--read", "b/c/")
-    assert one_line(done) == "warning: bob still has that access through --write b/"
+    assert one_line(done) == "warning: bob still has access there through --write b/"
+    assert "through --write b/" in one_line(site.fs("root", "users", "grant", "bob", "--remove", "--read", ""))
+    site.ok("root", "users", "grant", "anyone", "--read", "a/")
+    assert "anyone still has" in one_line(site.fs("root", "users", "grant", "anna", "--remove", "--read", "a/"))
 
 
 def test_grant_warns_only_of_secrets_that_a_folder_admin_may_know(site):

@@ -399,7 +399,7 @@ def grant(
         )
         warn(f"warning: {why}: replace them with quintet-fs users token, and any key with quintet-fs users key")
     for name, permission in granted.remaining:
-        warn(f"warning: {text_of(name)} still has that access through {_as_option(permission)}")
+        warn(f"warning: {text_of(name)} still has access there through {_as_option(permission)}")
     if as_json:
         print_json(changed=granted.has_changed)
 
@@ -493,8 +493,9 @@ def revoke(cluster: ClusterAccess, name: str | None, only_keys: bool, all_users:
         if name is None:
             run(client.session.call(Proposal((RevokeSecrets(b""),))))
             return
-        is_own = not only_keys and name == run(rights_of(client.session)).get("user", cluster.user)
-        if is_own:
+        rights = run(rights_of(client.session))
+        is_own = not only_keys and name == rights.get("user", cluster.user)
+        if is_own and rights["admin"]:  # Others are about to be denied.
             loss = "this revokes your own token, so another admin or the operator has to let you back in"
             remedy = (
                 f"to stay signed in, run quintet-fs users token {shlex.quote(name)} and then repeat this with --keys"
