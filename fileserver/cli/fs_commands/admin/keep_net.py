@@ -32,7 +32,7 @@ def _describe(net: NetStatus) -> str:
     held = f"holds {counted(net.versions, 'version')}, {net.bytes} bytes"
     reach = f"back to {net.since}"
     if net.complete_since != net.since:
-        reach += f", but in the fullest folders only to {net.complete_since}"
+        reach += f", but in some folders only to {net.complete_since}"
     return f"the safety net keeps other versions for {net.days:g} days, as space permits; it {held}, {reach}"
 
 

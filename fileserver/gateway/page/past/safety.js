@@ -43,6 +43,6 @@ export function activeNet({ state }) {
 /** Say what the safety net holds, and how far back it reaches. */
 export function describeNet({ days, versions, bytes, since, complete_since: completeSince }) {
   const held = `In the whole cluster, it holds ${plural(versions, "version")} with ${size(bytes)}`;
-  const limit = completeSince === since ? "" : `, but in the fullest folders only to ${exactTime(Date.parse(completeSince))}`;
+  const limit = completeSince === since ? "" : `, but in some folders only to ${exactTime(Date.parse(completeSince))}`;
   return `${netKeeps("replaced and deleted files", days)} ${held}. It reaches back to ${exactTime(Date.parse(since))}${limit}.`;
 }
