@@ -200,8 +200,7 @@ class FilesModel(ModelState):
         author = proposal.author or ANONYMOUS
         once = proposal.once
         client = author.name if author.credential or not self.users.credentials else b""
-        is_copy_step = any(isinstance(command, c.CopyStep) for command in proposal.commands)
-        self.draft = Draft(self.version + 1, client, author.credential, proposal.keeps_access, is_copy_step)
+        self.draft = Draft(self.version + 1, client, author.credential)
         self.draft.reported = reported
         user = author.name if author.credential else b""
         key = (user, once.client if once else b"")

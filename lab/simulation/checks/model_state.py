@@ -107,8 +107,6 @@ class Draft:
     first_version: int = 0
     client: bytes = b""
     credential: int = 0
-    keeps_access: bool = False
-    is_copy_step: bool = False
     command: Command | None = None
     """The one that is being executed; None while files expire."""
     commands: Sequence[Command] = ()

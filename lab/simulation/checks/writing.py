@@ -12,7 +12,7 @@ from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NOT_FOUND, TOO_LARGE, Error, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
-from fileserver.model.files import SOURCE_ATTRIBUTE, Attributes, flags_of
+from fileserver.model.files import Attributes, flags_of
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from lab.simulation.checks.file_state import COUNTER_RANGE, NEVER_WAS, FileState
@@ -42,9 +42,7 @@ def change_file(model: ModelState, command: FileChange) -> int:
             return 0
         case c.Write() | c.Cas():
             flags = flags_of(command.attributes)
-            kept = overwriting(
-                model, name, attributes_in(command), is_replica=SOURCE_ATTRIBUTE in dict(command.attributes)
-            )
+            kept = overwriting(model, name, attributes_in(command))
         case c.Prepend():
             content += old.content
         case c.Increment():
@@ -161,11 +159,8 @@ def _tagged(file: FileState, tags: str) -> FileState:
     return attrs.evolve(file, attributes=_merged(file.attributes, ((TAGS, tags),)))
 
 
-def overwriting(model: ModelState, name: bytes, new: Attributes, *, is_replica: bool = False) -> Attributes:
-    """Add the attributes that survive an overwrite. A standby's files get only those of their originals."""
-    is_exact = is_replica or model.draft.is_copy_step
-    if is_exact and not model.draft.keeps_access:
-        return tuple(sorted(new))
+def overwriting(model: ModelState, name: bytes, new: Attributes) -> Attributes:
+    """Add the attributes that survive an overwrite."""
     old = model.past[name][-1].attributes
     surviving = {key: text for key, text in old if text.isdecimal() and _is_lasting(key, text)}
     return tuple(sorted((surviving | dict(new)).items()))
