@@ -197,7 +197,9 @@ def _by_parent(items: Iterable[_Item]) -> Iterator[tuple[Name, _Usage]]:
         usage = _Usage()
         for name, size_bytes, kind in siblings:
             usage.size_bytes += size_bytes
-            if kind is VersionKind.KEPT:
+            if kind is VersionKind.CURRENT:
+                usage.files += name != parent  # A folder's marker isn't a file.
+            elif kind is VersionKind.KEPT:
                 usage.kept_bytes += size_bytes
                 usage.kept_versions += 1
             elif kind is VersionKind.RECENT:
@@ -205,6 +207,4 @@ def _by_parent(items: Iterable[_Item]) -> Iterator[tuple[Name, _Usage]]:
                 usage.net_versions += 1
             elif kind is None:
                 usage.upload_bytes += size_bytes
-            elif name != parent:
-                usage.files += 1
         yield parent, usage
