@@ -50,6 +50,15 @@ def server() -> Iterator[Address]:
         yield address
 
 
+@pytest.fixture
+def local_server(server, tmp_path_factory, monkeypatch) -> Address:
+    """A cluster that was started on this machine has to be checked, which loads the most."""
+    state = tmp_path_factory.mktemp("state")
+    monkeypatch.setenv("XDG_STATE_HOME", str(state))
+    registry.remember(state, [server], [state / "pid"])
+    return server
+
+
 def check(
     code: str,
     arguments: list[str],
@@ -82,18 +91,15 @@ def check(
         ("list", 95),
     ],
 )
-def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, monkeypatch):
-    # A cluster that was started on this machine has to be checked, which loads the most.
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    registry.remember(tmp_path, [server], [tmp_path / "pid"])
-    check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(server)}, modules_max)
+def test_an_everyday_command_loads_little(local_server, line, modules_max):
+    check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(local_server)}, modules_max)
 
 
 @pytest.mark.parametrize("line", ["put {} tree/", "get kept {}/copy"])
-def test_a_transfer_loads_little(server, line, tmp_path):
+def test_a_transfer_loads_little(local_server, line, tmp_path):
     (tmp_path / "file").write_text("content")
     arguments = ["fs", *(each.format(tmp_path) for each in line.split())]
-    environment = {"QUINTET_SERVERS": str(server)}
+    environment = {"QUINTET_SERVERS": str(local_server)}
     check(FS, arguments, environment, 140, needed={"asyncio", "logging", "ssl"}, classes_max=28, patterns_max=30)
 
 
@@ -114,9 +120,9 @@ def test_a_put_does_not_read_the_media_types_of_the_system(server, tmp_path):
 
 
 @pytest.mark.linux("bin/fs lock")
-def test_a_lock_loads_little(server):
+def test_a_lock_loads_little(local_server):
     arguments = ["fs", "lock", "job", "--", "true"]
-    check(FS, arguments, {"QUINTET_SERVERS": str(server)}, 110, needed={"logging"}, classes_max=21)
+    check(FS, arguments, {"QUINTET_SERVERS": str(local_server)}, 110, needed={"logging"}, classes_max=21)
 
 
 def test_tls_loads_no_more_than_it_needs() -> None:

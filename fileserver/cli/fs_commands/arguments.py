@@ -18,7 +18,6 @@ from fileserver.cli.fs_commands import spelling
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.files.targets import refuse_local_target
 from fileserver.client import BadRequestError, Client
 from fileserver.client.arguments import encode_name, encode_prefix
 from fileserver.model.files import PATH_BYTES_MAX
@@ -50,6 +49,11 @@ class _Line:
 
     def meets(self, condition: _Condition) -> bool:
         return condition(self._options) if callable(condition) else condition
+
+    def refuse_local_target(self, text: str) -> None:
+        from fileserver.cli.fs_commands.files import targets  # noqa: PLC0415 - it would slow down every start
+
+        targets.refuse_local_target(self.cluster, text)
 
     def lookup(self, past: _Condition) -> spelling.Lookup:
         if not self.meets(past):
@@ -158,7 +162,7 @@ class Target(ExistingName):
 
     def read(self, line: _Line, text: str) -> bytes:
         """See `Kind.read`."""
-        refuse_local_target(line.cluster, text)
+        line.refuse_local_target(text)
         return super().read(line, text)
 
 
@@ -223,7 +227,7 @@ class TargetPath(Kind):
 
     def read(self, line: _Line, text: str) -> str:
         """See `Kind.read`."""
-        refuse_local_target(line.cluster, text)
+        line.refuse_local_target(text)
         return text
 
 

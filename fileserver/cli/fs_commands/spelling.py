@@ -18,7 +18,6 @@ from urllib.parse import unquote
 from fileserver.cli.common import fail
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, DeniedError
-from fileserver.client.access.own_rights import rights_of
 from fileserver.client.arguments import encode_any_name, encode_name
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
@@ -152,6 +151,8 @@ def _is_path_of_other_file(client: Client, typed: bytes, exists: Lookup = exists
 
 def _is_hidden(client: Client, name: bytes) -> bool:
     """Return whether a user's permissions exclude a file or folder. A lookup would leave a denial in the audit log."""
+    from fileserver.client.access.own_rights import rights_of  # noqa: PLC0415 - it would slow down every start
+
     readable = [each.encode() for each in run(rights_of(client.session))["read"]]
     return bool(readable) and not any(name.startswith(each) or each.startswith(name) for each in readable)
 
