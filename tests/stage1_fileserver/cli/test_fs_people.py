@@ -13,7 +13,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.server.service.screening import OWN_ATTEMPTS_MAX
 from tests.support.gateway import Web
-from tests.support.programs import invoke, one_line
+from tests.support.programs import invoke, one_line, typed
 from tests.support.s3.versioning import wait_until
 from tests.support.without_raft import server_without_raft
 
@@ -243,8 +243,9 @@ def test_grant_warns_only_of_secrets_that_a_folder_admin_may_know(site):
         site.add(name, "--read", "docs/", by="boss")
     done = site.fs("root", "users", "grant", "anna", "bob", "carl", "--read", "payroll/")
     assert "may know the secrets of bob, carl, whose" in one_line(done)
-    done = site.fs("root", "users", "set", "anna", "--read", "docs/")
-    assert one_line(done) == "removed from anna: --read payroll/"
+    as_root = "fs", "--servers", str(site.server.address()), "--user", "root"
+    _, shown = typed(b"", *as_root, "users", "set", "anna", "--read", "docs/")
+    assert "removed from anna: --read payroll/" in shown
 
 
 @pytest.mark.parametrize("command", ["add", "change"])

@@ -288,7 +288,8 @@ def set_user(
                     run(admin.session.call(Proposal((command,))))
             else:
                 run(client.session.call(Proposal((command,))))
-    _tell_of_removed(name, removed)
+    if is_terminal(sys.stderr):  # A script that names fewer permissions means just that.
+        _tell_of_removed(name, removed)
     for warning in plan.warnings:
         warn(f"warning: {warning}")
     if plan.new_token:
