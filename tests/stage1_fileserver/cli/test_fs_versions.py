@@ -322,11 +322,13 @@ def test_purge_of_a_folder_without_a_rule_mentions_the_history(alone, fs, client
     assert b"all that the history had" in fs("purge", "-r", "unruled").stderr
 
 
-@pytest.mark.parametrize("prefix", ["/typed/", "./typed/", "s3://typed/", "typed/*/docs/"])
+@pytest.mark.parametrize("prefix", ["/typed/", "./typed/", "s3://typed/", "typed/**"])
 def test_keep_refuses_a_prefix_that_protects_nothing(fs, client, prefix):
     client.write("typed/a", "")
     done = fs("keep", prefix)
     assert (done.returncode, done.stderr.endswith(b"use 'typed/'\n")) == (2, True)
+    done = fs("keep", "typed/*/docs/")
+    assert (done.returncode, b"name each folder" in done.stderr) == (2, True)
 
 
 @pytest.mark.full

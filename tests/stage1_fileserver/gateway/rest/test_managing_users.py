@@ -155,7 +155,7 @@ def test_all_permissions_can_be_removed(site):
 
 def test_likely_mistakes_get_a_refusal_or_a_warning(site):
     refused = site.ask("root", "PUT", "/users/hasty", {"read": ["photos*", "logs/*/old/"]})
-    assert (refused.status, refused.json["detail"].endswith("use 'logs/'")) == (400, True)
+    assert (refused.status, "name each folder" in refused.json["detail"]) == (400, True)
     site.add("promoted", by="boss", read=["team/"])
     (warning,) = site.ask("root", "PUT", "/users/promoted", {"admin": [""]}).json["warnings"]
     assert "boss may know the secrets" in warning
