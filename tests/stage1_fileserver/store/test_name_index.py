@@ -144,6 +144,7 @@ def filled(changes):
 )
 def test_a_search_takes_a_few_lines_for_each_chunk_and_copies_nothing(monkeypatch, action):
     chunks_of(monkeypatch, 200)
+    action(index_all(filled(400)))  # The first call in a process fills caches.
     short, long, other = (index_all(filled(changes)) for changes in (400, 8400, 8400))
     assert lines_run(lambda: action(long)) - lines_run(lambda: action(short)) <= 10 * 40
     assert peak_bytes(lambda: action(other)) < 100_000
