@@ -26,7 +26,7 @@ class Granted(NamedTuple):
     exposed: list[str]
     """The users whose new permissions reach beyond a folder admin who may know their secrets."""
     remaining: list[tuple[bytes, Permission]]
-    """The users who still have some of what was to be taken away, each with the permission that includes it."""
+    """The permissions that still overlap a removed one, each with its user."""
 
 
 async def grant_permissions(
@@ -70,7 +70,7 @@ async def grant_permissions(
 
 
 async def _set_by_folder_admins(session: AnySession, users: Mapping[bytes, User], names: Sequence[str]) -> list[str]:
-    """Return those users who have a secret that isn't known to come from an admin of all files."""
+    """Return the users with a secret that isn't known to come from an admin of all files."""
     details: Mapping[str, Any] = expect(Status, await session.call(ListSecrets())).values
     admins = [user.name for user in users.values() if (ADMIN, b"") in user.permissions]
     trusted = {*map(text_of, (OPERATOR, *admins))}

@@ -13,7 +13,7 @@ from fileserver.model.queries import GetRights
 
 
 async def rights_of(session: AnySession) -> Mapping[str, Any]:
-    """Return who the caller is, and what it may do. Raises ClientError."""
+    """Return the caller's user and rights. Raises ClientError."""
     return expect(Status, await session.call(GetRights())).values
 
 

@@ -214,7 +214,7 @@ class UserTable:
         return self.by_name.get(name, _NOBODY).requests_per_second
 
     def sign_in(self, name: Name, token: bytes) -> int:
-        """Return the credential of a user with this token; 0 if there is none. The user may have expired."""
+        """Return the credential of a token, even if its user has expired; 0 for a wrong token."""
         return credential_of(self.by_name.get(name, _NOBODY), token)
 
     # Changes. They raise Refused.

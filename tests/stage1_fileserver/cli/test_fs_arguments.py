@@ -91,7 +91,7 @@ LASTING_USES = {
     "mount paths": "mount {} .",
     "notify prefix": "notify {} --to http://127.0.0.1:1/",
 }
-"""These would go on running, or leave no trace, so only their refusals are tested here."""
+"""Commands that keep running or leave no trace. Only their refusals are tested here."""
 OTHER_TEXT = {
     *("append content", "cas content", "write content", "backup then", "get command", "lock command"),
     *("get patterns", "put patterns", "revert patterns", "undo patterns", "notify suffix", "log by", "undo by"),
@@ -294,7 +294,7 @@ def test_a_job_does_not_start_on_files_that_were_not_meant(scenes, alone, use):
     refusals = {"@cache/**": "no wildcard", "s3://@cache/": "a bucket is a top-level folder", "@a%20b/": "ambiguous"}
     if use in ("get arguments", "mount paths"):
         refusals["@cache/*"] = "no wildcard"
-    if use == "get arguments":  # It takes paths.
+    if use == "get arguments":  # Unlike the others, get takes paths.
         del refusals["@a%20b/"]
     if use == "lock name":  # A lock can have any name.
         refusals = {"@a%20b/": "ambiguous"}

@@ -31,7 +31,7 @@ PERMISSIONS = {
     "one-file": {"write": [f"{FOLDER}a*"]},
     "spaced": {"read": ["a b/"]},
     "backup": {"backup": True},
-    "stranger": {"write": ["teams/green/"]},
+    "other-team": {"write": ["teams/green/"]},
 }
 DATABASE = b"SQLite format 3\0" + bytes(100)
 COMMANDS = """

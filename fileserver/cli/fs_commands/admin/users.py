@@ -352,7 +352,7 @@ def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> No
             removed = run(removed_permissions(client.session, name, wanted))
             warnings = run(promotion_warnings(client.session, name, wanted))
         client.users.change(name, **permissions)
-        if name != cluster.user:  # Callers who have expired can no longer ask.
+        if name != cluster.user:  # An expired caller can no longer ask.
             _tell_of_expiry(client, name, permissions.get("expires"))
     _tell_of_removed(name, removed)
     for warning in warnings:
@@ -430,7 +430,7 @@ def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) ->
         try:
             client.users.new_token(name, token=new, keep_old_seconds=keep_old)
         except (KeyboardInterrupt, OutcomeUnknownError):
-            if chosen is None:  # Users who replace their own token have no other way back in.
+            if chosen is None:  # A lost token would lock its owner out.
                 warn("it isn't known whether the token was replaced; if the old one no longer works, use this one")
                 print(new)
             raise
