@@ -129,7 +129,7 @@ def test_an_expired_user_is_signed_out_and_told_why(browser, server, operator, p
         button(page, "Expire now").click()
         expect(row(page, "anna")).to_contain_text("expired 1 Jan 2020")
         sign_in(annas, "anna", token)
-        expect(annas.locator("#sign-in")).to_contain_text("This user has expired: ask an admin")
+        expect(annas.locator("#sign-in")).to_contain_text("This user has expired: an admin or the operator can set")
 
 
 def test_admins_are_asked_before_their_own_expiry_and_warned_of_it(page):
