@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
+from collections.abc import Collection
 from contextlib import suppress
 from io import FileIO
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.client.transfer.checksums import FASTEST, Checksum, Digests
@@ -18,12 +20,29 @@ from fileserver.client.transfer.parallel import SMALL_BYTES
 from fileserver.client.transfer.remote import RemoteFile
 from fileserver.client.transfer.transfer import Transfer
 
+if TYPE_CHECKING:
+    from fileserver.client.transfer.checksum_cache import ChecksumCache
+
 _COMPARED_BYTES_MAX: Final = 1 << 20
 """Without a checksum, content up to this size is downloaded for each comparison."""
 _MEMO: Final = "user.quintet.checksum"
 """The extended attribute of a local file that remembers the checksum of a remote version which has none."""
 _COARSEST_TICK_NS: Final = 2 * 10**9
 """The resolution of FAT."""
+_CACHED_FILES_MIN: Final = 100
+_CACHED_BYTES_MIN: Final = 1 << 20
+"""Below both limits, reading the files is quicker than using the cache."""
+
+
+def open_cache(transfer: Transfer, files: Collection[LocalFile]) -> ChecksumCache | None:
+    """Return the cached checksums of a transfer with these local files; None if the transfer uses no cache."""
+    if sys.platform != "linux" or transfer.rules.is_forced:
+        return None
+    if len(files) < _CACHED_FILES_MIN and sum(file.size_bytes for file in files) < _CACHED_BYTES_MIN:
+        return None
+    from fileserver.client.transfer.checksum_cache import ChecksumCache  # noqa: PLC0415 - small runs don't need it
+
+    return ChecksumCache(transfer)
 
 
 def has_same_time(transfer: Transfer, local: LocalFile, remote: RemoteFile) -> bool:
@@ -39,7 +58,13 @@ def is_foreign(transfer: Transfer, local: LocalFile) -> bool:
 
 
 async def has_same_content(
-    transfer: Transfer, path: bytes, local: LocalFile, remote: RemoteFile, *, may_download: bool
+    transfer: Transfer,
+    cache: ChecksumCache | None,
+    path: bytes,
+    local: LocalFile,
+    remote: RemoteFile,
+    *,
+    may_download: bool,
 ) -> bool:
     """Return whether two files or two links are known to have the same content.
 
@@ -60,12 +85,15 @@ async def has_same_content(
             if not has_same_time(transfer, local, remote):
                 # The checksum is now the only evidence, and all files that end in their own CRC have the same one.
                 remote = remote._replace(checksum=remote.strongest_checksum)
-            return await _has_same_bytes(transfer, path, remote, may_download=may_download)
+            expected = remote.checksum or await _missing_checksum(transfer, path, remote, may_download=may_download)
+            return expected is not None and await _has_checksum(transfer, cache, path, local, expected)
     return False
 
 
-async def _has_same_bytes(transfer: Transfer, path: bytes, remote: RemoteFile, *, may_download: bool) -> bool:
-    expected = remote.checksum
+async def _missing_checksum(
+    transfer: Transfer, path: bytes, remote: RemoteFile, *, may_download: bool
+) -> Checksum | None:
+    """Return the checksum of a remote file that has none stored; None if that would take a forbidden download."""
     if needs_memo(remote):
         with transfer.directory.read(path) as file:
             expected = _recall(file, remote)
@@ -73,13 +101,25 @@ async def _has_same_bytes(transfer: Transfer, path: bytes, remote: RemoteFile, *
                 expected = await downloaded_checksum(transfer, remote)
                 if not transfer.rules.is_dry_run:
                     remember(file, remote, expected)
-    elif expected is None:  # Hundreds of small files wait for their replies at a time, so none is open meanwhile.
-        expected = await downloaded_checksum(transfer, remote)
-    if expected is None:
-        return False
+        return expected
+    # Hundreds of small files wait for their replies at a time, so none is open meanwhile.
+    return await downloaded_checksum(transfer, remote)
+
+
+async def _has_checksum(
+    transfer: Transfer, cache: ChecksumCache | None, path: bytes, local: LocalFile, expected: Checksum
+) -> bool:
+    if cache and cache.confirms(local, expected):
+        return True
     with transfer.directory.read(path) as file:
-        digests = await Digests([expected.algorithm]).add_file(file, remote.size_bytes)
-    return digests.checksum(expected.algorithm) == expected
+        watched = await cache.watch(file) if cache else None
+        digests = await Digests([expected.algorithm]).add_file(file, local.size_bytes)
+    if digests.checksum(expected.algorithm) != expected:
+        return False
+    # Only a file that hasn't changed since the scan is sure to have been read to its end.
+    if cache and watched == local:
+        cache.add(local, expected)
+    return True
 
 
 async def downloaded_checksum(transfer: Transfer, remote: RemoteFile) -> Checksum:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from io import FileIO
 from itertools import pairwise
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -30,7 +30,14 @@ from fileserver.client.selection.paths import (
 )
 from fileserver.client.transfer.announcements import Announcements
 from fileserver.client.transfer.checksums import FASTEST, Digests
-from fileserver.client.transfer.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
+from fileserver.client.transfer.comparison import (
+    has_same_content,
+    has_same_time,
+    is_foreign,
+    needs_memo,
+    open_cache,
+    remember,
+)
 from fileserver.client.transfer.local import LocalFile
 from fileserver.client.transfer.losses import Losses
 from fileserver.client.transfer.parallel import SMALL_BYTES, for_each
@@ -50,6 +57,9 @@ from fileserver.model.names import name_of
 from fileserver.model.sqlite_files import database_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
+
+if TYPE_CHECKING:
+    from fileserver.client.transfer.checksum_cache import ChecksumCache
 
 _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
@@ -182,6 +192,7 @@ class _Attempt:
         self._target: Final = target
         self._known: Final = known
         self._local: dict[bytes, LocalFile] = {}
+        self._cache: ChecksumCache | None = None
         self._excluded: set[bytes] = set()
         """The local paths that the patterns leave alone."""
         self._remote: dict[bytes, RemoteFile] = {}
@@ -214,6 +225,8 @@ class _Attempt:
         wanted = self._remote.keys() | directories
         protected = self._scan(remote, lost)
         self._adopt_spellings(wanted)
+        if self._is_first:  # Later runs only compare what has changed, and would drop the other checksums.
+            self._cache = open_cache(transfer, self._local.values())
         extra = [path for path in self._local if path and path not in wanted and path not in protected]
         for root in sorted(partial):
             self.fail(root, _PARTLY_READABLE)
@@ -246,6 +259,8 @@ class _Attempt:
             self._finish_directory(path, permissions[path], is_empty=path not in parents)
         if not self._rules.is_dry_run:
             await self._target.flush()
+        if self._cache:
+            self._cache.save()
 
     async def _check_databases(self, source: Side, doomed: set[bytes]) -> None:
         transfer = self._transfer
@@ -254,7 +269,7 @@ class _Attempt:
             local = self._local.get(path)
             if local is None or self._rules.is_forced:
                 return False
-            return await has_same_content(transfer, path, local, self._remote[path], may_download=True)
+            return await has_same_content(transfer, self._cache, path, local, self._remote[path], may_download=True)
 
         origins = {path: transfer.remote_path(path) for path in self._remote if not is_directory(path)}
         target = local_side(transfer, (*self._local, *self._excluded))
@@ -489,7 +504,7 @@ class _Attempt:
         # A change in place would also show through other hard links, and only the owner may make it.
         is_ours = local.links == 1 and (entries.user_id() in (0, local.owner) or is_foreign(transfer, local))
         try:
-            if not await has_same_content(transfer, path, local, remote, may_download=True):
+            if not await has_same_content(transfer, self._cache, path, local, remote, may_download=True):
                 return False
         except PermissionError:  # A file that can't be read can still be replaced.
             return False

@@ -36,11 +36,14 @@ class LocalFile(NamedTuple):
     group: int
     links: int
     device: int
+    inode: int
 
     @classmethod
     def of(cls, s: os.stat_result) -> LocalFile:
         """Return the part of a status that transfers need."""
-        return cls(s.st_mode, s.st_size, s.st_mtime_ns, s.st_ctime_ns, s.st_uid, s.st_gid, s.st_nlink, s.st_dev)
+        return cls(
+            s.st_mode, s.st_size, s.st_mtime_ns, s.st_ctime_ns, s.st_uid, s.st_gid, s.st_nlink, s.st_dev, s.st_ino
+        )
 
 
 class Tree(NamedTuple):

@@ -7,7 +7,7 @@ import os
 import stat
 from contextlib import suppress
 from io import BytesIO, FileIO
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.selection.choosing import select_file
@@ -24,7 +24,13 @@ from fileserver.client.selection.paths import (
     parents_of,
 )
 from fileserver.client.transfer.checksums import STORED, Digests
-from fileserver.client.transfer.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
+from fileserver.client.transfer.comparison import (
+    downloaded_checksum,
+    has_same_content,
+    has_same_time,
+    is_foreign,
+    open_cache,
+)
 from fileserver.client.transfer.local import LocalFile, Tree
 from fileserver.client.transfer.parallel import SMALL_BYTES, for_each
 from fileserver.client.transfer.refusals import (
@@ -52,6 +58,9 @@ from fileserver.model.sqlite_files import MAGIC_BYTES, database_of, has_magic_nu
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
+if TYPE_CHECKING:
+    from fileserver.client.transfer.checksum_cache import ChecksumCache
+
 _IS_LOCK: Final = "the cluster has a lock of this name; remove or exclude the local file"
 _DATABASE_CHANGED: Final = (
     "the SQLite database has changed during the upload, so the stored copy may be corrupt; "
@@ -67,6 +76,7 @@ class Put:
         self._rules: Final = transfer.rules
         self._report: Final = transfer.report
         self._local: dict[bytes, LocalFile] = {}
+        self._cache: ChecksumCache | None = None
         self._remote = RemoteTree({}, {}, set(), Unknown(), {})
         self._parents: set[bytes] = set()
         """The local directories from which something is uploaded."""
@@ -86,6 +96,8 @@ class Put:
         tree = transfer.local_files()
         self._local = tree.files
         self._remote = await transfer.remote_files()
+        if self._remote.files:
+            self._cache = open_cache(transfer, tree.files.values())
         if self._rules.exclusions.patterns:
             from fileserver.client.transfer.databases import exclude_companions  # noqa: PLC0415 - few runs need it
 
@@ -126,6 +138,8 @@ class Put:
         is_complete &= await for_each(directories, self._put_directory, self._report)
         sizes = {path: self._local[path].size_bytes for path in accepted if not is_directory(path)}
         is_complete &= await for_each(sizes, self._put_and_check, self._report)
+        if self._cache:
+            self._cache.save()
         # After a failure, an extra file may be the only copy of one that was renamed.
         if extra and not is_complete:
             self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
@@ -283,7 +297,10 @@ class Put:
         # After a checkpoint, the journal that was read no longer fits the database that was read.
         directory = self._transfer.directory
         database = database_of(path)
-        has_changed = directory.find(database) != self._local[database]
+        scanned = self._local[database]
+        found = directory.find(database)
+        # FAT and some network file systems renumber files that haven't changed.
+        has_changed = found is None or found._replace(inode=scanned.inode) != scanned
         if has_changed and has_magic_number(directory.head_of(database, MAGIC_BYTES)):
             raise OSError(errno.EBUSY, _DATABASE_CHANGED)
 
@@ -343,7 +360,7 @@ class Put:
 
     async def _is_stored(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
         try:
-            if not await has_same_content(self._transfer, path, local, remote, may_download=False):
+            if not await has_same_content(self._transfer, self._cache, path, local, remote, may_download=False):
                 return False
             if self._transfer.client.has_damage:  # A stored checksum says what was written, not what can be read.
                 await downloaded_checksum(self._transfer, remote)
