@@ -7,6 +7,9 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from importlib import import_module
+from typing import Final
+
+_OBJECTS_PER_COLLECTION: Final = 100_000
 
 
 @contextmanager
@@ -24,6 +27,17 @@ def lasting_objects(*, frozen_above: int = 0) -> Iterator[None]:
     finally:
         if collects:
             gc.enable()
+
+
+@contextmanager
+def rare_collections() -> Iterator[None]:
+    """Search for garbage less often in a block that builds large listings. Few of their objects are in cycles."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_OBJECTS_PER_COLLECTION)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def lazy_names(package_name: str, *modules: str) -> tuple[Callable[[str], object], Callable[[], list[str]]]:

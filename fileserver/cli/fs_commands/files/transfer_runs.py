@@ -35,6 +35,7 @@ from fileserver.client.transfer.report import Report, reason_for
 from fileserver.client.transfer.transfer import Rules, Transfer
 from fileserver.host.process.caller_environment import caller_environment
 from fileserver.host.process.exit_status import Exit
+from fileserver.lazy import rare_collections
 from fileserver.model.names import name_of
 from fileserver.platforms.console import expand_home, expand_wildcards, stop_signals
 
@@ -271,7 +272,7 @@ class _Run:
                     raise click.UsageError(str(error)) from None
                 return await self._copy_all(transfers, phases)
 
-        with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()):
+        with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()), rare_collections():
             status, message = asyncio.run(main())
         if message:
             fail(message, status)
