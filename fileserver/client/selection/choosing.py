@@ -43,7 +43,11 @@ class Selection:
     @cached_property
     def files(self) -> dict[Name, File]:
         """The chosen files, without their content."""
-        return {name: file for name in self.names if (file := self.get(name)) is not None}
+        skipped = self.skipped
+        data = {name: file for name, file in self._listing.items() if name not in skipped}
+        if not self._exclusions.patterns:
+            return data
+        return {name: file for name, file in data.items() if self.relative(name) not in self._exclusions}
 
     @cached_property
     def skipped(self) -> dict[Name, File]:

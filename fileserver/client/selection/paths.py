@@ -45,11 +45,10 @@ def ancestors_of(path: bytes) -> Iterator[bytes]:
 def parents_of(paths: Iterable[bytes]) -> set[bytes]:
     """Return the directories that contain any of the paths, however deep."""
     parents: set[bytes] = set()
-    for path in paths:
-        for parent in ancestors_of(path):
-            if parent in parents:
-                break
-            parents.add(parent)
+    level = {parent_of(path) for path in paths if path}
+    while level:
+        parents |= level
+        level = {*map(parent_of, level)} - parents
     return parents
 
 

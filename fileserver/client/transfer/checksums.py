@@ -31,7 +31,8 @@ _ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
     "md5chksum": _md5,  # rclone adds this to a multipart upload.
 }
 """By the end of the attribute's key, in order of preference."""
-_HASHES_FIRST: Final = sorted(_ALGORITHMS, key=lambda algorithm: algorithm.startswith("crc"))
+_KEYS: Final = [(CHECKSUM_PREFIX + algorithm, algorithm) for algorithm in _ALGORITHMS]
+_HASHES_FIRST: Final = sorted(_KEYS, key=lambda pair: pair[1].startswith("crc"))
 _is_of_whole_content: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}").fullmatch
 """A checksum of the checksums of parts ends in a dash and their number."""
 
@@ -45,10 +46,9 @@ class Checksum(NamedTuple):
 
 def checksum_in(attributes: Mapping[str, str], *, prefers_hash: bool = False) -> Checksum | None:
     """Return the stored checksum that is fastest to compare, or a hash rather than a CRC; None if there is none."""
-    algorithms = _HASHES_FIRST if prefers_hash else _ALGORITHMS
-    for algorithm in algorithms:
-        text = attributes.get(CHECKSUM_PREFIX + algorithm, "")
-        if _is_of_whole_content(text):
+    for key, algorithm in _HASHES_FIRST if prefers_hash else _KEYS:
+        text = attributes.get(key)
+        if text and _is_of_whole_content(text):
             return Checksum(algorithm, text)
     return None
 

@@ -22,7 +22,7 @@ from fileserver.client.streaming.transfers import upload
 from fileserver.client.transfer.checksums import Checksum, checksum_in
 from fileserver.model.attributes.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
 from fileserver.model.commands import Check, CheckUnlocked, Delete, Proposal
-from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, Attributes, File, Name
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.protocol.fields import NOBODY
@@ -46,8 +46,13 @@ class RemoteFile(NamedTuple):
     """Whether it is from a ``put`` that stores unusual modes of directories. Only that writes a leading zero."""
     special_kind: str | None = None
     """One of the `SPECIAL_KINDS`."""
-    strongest_checksum: Checksum | None = None
+    attributes: Attributes = ()
     expires: bool = False
+
+    @property
+    def strongest_checksum(self) -> Checksum | None:
+        """A hash of the content if the file has one, and otherwise a CRC."""
+        return checksum_in(dict(self.attributes), prefers_hash=True)
 
 
 class Remote(Operations):
@@ -163,6 +168,6 @@ def remote_file(name: Name, file: File) -> RemoteFile:
         checksum,
         implies_directories,
         special_kind=None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
-        strongest_checksum=checksum_in(attributes, prefers_hash=True),
+        attributes=file.attributes,
         expires=bool(file.deadline_us),
     )

@@ -69,6 +69,8 @@ class Transfer:
 
     def remote_path(self, path: bytes) -> bytes:
         """Return the whole remote path for a relative one."""
+        if b"" in self.roots:
+            return self.roots[b""] + path
         root = self.root_of(path)
         if root not in self.roots:  # The journal of a single database follows it to its new name.
             root = database_of(root)
@@ -89,7 +91,8 @@ class Transfer:
 
     def is_excluded(self, path: bytes) -> bool:
         """Return whether a path is left alone."""
-        return self.for_patterns(path) in self.rules.exclusions
+        exclusions = self.rules.exclusions
+        return bool(exclusions.patterns) and self.for_patterns(path) in exclusions
 
     def for_patterns(self, path: bytes) -> bytes:
         """Return a path as patterns see it: with its root's name in the cluster, which differs for a link."""

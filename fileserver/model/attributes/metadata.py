@@ -6,7 +6,7 @@ import mimetypes
 import re
 import stat
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, lru_cache
 from posixpath import splitext
 from typing import Final
 
@@ -109,7 +109,12 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
     ``put`` and rclone write octal numbers, and s3fs decimal ones. Only one reading has a type that fits the path. The
     result is a directory, a link or a regular file. It has no special bits, except for a directory's sticky bit.
     """
-    text = attributes.get(MODE_ATTRIBUTE, "")
+    is_s3fs_folder = is_folder and attributes.get(TYPE_ATTRIBUTE) == _S3FS_FOLDER_TYPE
+    return _parse_mode(attributes.get(MODE_ATTRIBUTE, ""), is_folder, is_s3fs_folder)
+
+
+@lru_cache(maxsize=256)  # The files of a listing share a few modes.
+def _parse_mode(text: str, is_folder: bool, is_s3fs_folder: bool) -> int | None:
     if not _is_number(text):
         return None
     octal = int(text, 8) if max(text) < "8" else None
@@ -119,7 +124,7 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
     for mode in (octal, decimal):
         if mode is not None and (kind := mode & ~0o7777) in kinds:
             return kind | mode & kept
-    if is_folder and attributes.get(TYPE_ATTRIBUTE) == _S3FS_FOLDER_TYPE and text[0] != "0":
+    if is_s3fs_folder and text[0] != "0":
         return stat.S_IFDIR | decimal & kept  # s3fs leaves out the type of a new folder.
     if octal is None:
         return kinds[0] | decimal if stat.S_IRUSR <= decimal <= PERMISSIONS else None
