@@ -143,6 +143,38 @@ def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
         assert bytes_of(file.content) == bytes_of(plain.lookup(name).content)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_deleting_many_files_at_once_has_the_same_effect_if_they_are_packed(seed):
+    rng = Random(seed)
+    names = [b"%d/%d" % divmod(number, 30) for number in range(180)]
+    limits = PackingLimits(unpacked_min=20, unpacked_max=20, page_files=3 + 20 * seed)
+    stores = plain, packing = [store_with(each, history_bytes=50_000) for each in (NEVER, limits)]
+
+    def change(*proposals):
+        assert run(packing, *proposals) == run(plain, *proposals)
+
+    change(net_days(seed % 2), do.quota(b"1", files=900), propose(SetRule(b"2/", int(RuleState.KEEPING))))
+    for name in rng.sample(names, len(names)):
+        change(propose(Write(name, rng.choice(CONTENTS), rng.choice((0, 0, 900)), rng.choice(ATTRIBUTES[:4]))))
+        change(sealing(name))
+    assert packing.table.files.packed.files > 80
+    views = [each.view() for each in stores]
+    for folder in rng.sample(range(6), 6):
+        unsorted = rng.sample([*plain.table.files], 10)
+        change(do.together(*map(do.delete, unsorted), do.delete_all(b"%d/" % folder)))
+        assert observations(packing, b"1/1") == observations(plain, b"1/1")
+        check_invariants(packing)
+    assert remaining(views[0]) == remaining(views[1])
+    assert packing.table.files.packed.pages == []
+
+
+@pytest.mark.parametrize("limits", [EAGER, NEVER])
+def test_a_prefix_that_ends_within_a_character_does_not_match_its_escape(limits):
+    store = store_with(limits)
+    run(store, write(name_of("a\N{NO-BREAK SPACE}".encode())), write("a£".encode()))
+    assert [name for name, _ in remaining(store.table.view_by_path((b"a\xc2",), b""))] == ["a£".encode()]
+
+
 @pytest.mark.no_cover
 @pytest.mark.full
 @pytest.mark.parametrize("pattern", [b"photos/2026/%032x.jpg", b"my%%20photos/IMG%%20%032x.jpg", b"user#%032x"])

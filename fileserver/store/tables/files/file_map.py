@@ -19,11 +19,12 @@ from operator import attrgetter
 from typing import Final
 from zlib import crc32
 
+from fileserver.model.content.contents import extents_of
 from fileserver.model.files import NO_FILE, File, Name, StoredFile, as_file, size_in
 from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of
 from fileserver.store.content.blob_table import BlobTable, Pins
 from fileserver.store.tables.files.attributes import shared_attribute
-from fileserver.store.tables.files.packed.entries import PageEntry, blob_ids_in, decode_entry, encode_entry
+from fileserver.store.tables.files.packed.entries import PageEntry, decode_entry, encode_entry
 from fileserver.store.tables.files.packed.page_list import PageList
 from fileserver.store.tables.files.packed.pages import OpenPage
 from fileserver.store.tables.files.packing_limits import PackingLimits
@@ -191,22 +192,23 @@ class FileMap(Mapping[Name, StoredFile]):
 
     def unpack(self, name: Name) -> StoredFile:
         """Unpack a file, and return it; `NO_FILE` if no packed file has this name."""
-        file = self.pop_packed(name)
-        if file is not NO_FILE:
-            self.unpacked.add(name, file)
-            self.reused += 1
-        return file
-
-    def pop_packed(self, name: Name) -> StoredFile:
-        """Remove a packed file, and return it; `NO_FILE` if no packed file has this name."""
         entry = self.packed.get(name)
         if entry is None:
             return NO_FILE
-        file = self._cache_shard(name).pop(name, None) or self._decode(entry)
-        self.packed.remove(name)
-        if entry.blob_ids:
-            self._blobs.unpin(self.pins, blob_ids_in(entry.blob_ids))
+        file = self._cache_shard(name).get(name) or self._decode(entry)
+        self.remove_packed({name: file})
+        self.unpacked.add(name, file)
+        self.reused += 1
         return file
+
+    def remove_packed(self, files: Mapping[Name, StoredFile]) -> None:
+        """Remove packed files, which the caller has read with their content."""
+        self.packed.remove_all(sorted(files))
+        for name, (_, _, _, content, _, _, _) in files.items():
+            if cached := self._cache.get(crc32(name) % SHARDS):
+                cached.pop(name, None)
+            if type(content) is tuple:
+                self._blobs.unpin(self.pins, [extent.blob.id for extent in extents_of(content)])
 
     def shrink(self) -> bool:
         """Give up some memory that only saves time, and return whether that was all. This counts as a change."""

@@ -173,15 +173,25 @@ class PageList:
             self.files += len(accepted)
         return accepted
 
-    def remove(self, name: Name) -> None:
-        """Remove an entry, which must be there."""
-        number = self.number_of(name)
+    def remove_all(self, names: Sequence[Name]) -> None:
+        """Remove entries, which must be there, and visit each page once. The names must be sorted."""
+        start = 0
+        while start < len(names):
+            following = bisect_right(self.first_names, names[start])
+            is_last = following == len(self.pages)
+            stop = len(names) if is_last else bisect_left(names, self.first_names[following], start)
+            self._remove_from(following - 1, names[start:stop])
+            start = stop
+
+    def _remove_from(self, number: int, unwanted: Sequence[Name]) -> None:
         data, removed = self.pages[number]
         names = open_page(data).names
-        listed = ListedPage(data, removed | 1 << bisect_left(names, name))
+        for name in unwanted:
+            removed |= 1 << bisect_left(names, name)
+        listed = ListedPage(data, removed)
         self.pages[number] = listed
-        self.counts[number] -= 1
-        self.files -= 1
+        self.counts[number] -= len(unwanted)
+        self.files -= len(unwanted)
         self._compacted = min(self._compacted, number)
         is_mostly_removed = 2 * listed.removed.bit_count() > len(names)
         if not self.counts[number] or (is_mostly_removed and len(data) > _REWRITTEN_BYTES_MIN):
