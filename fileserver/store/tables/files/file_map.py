@@ -12,28 +12,26 @@ Invariants
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge
-from itertools import chain, tee
-from operator import attrgetter
-from typing import Final
+from itertools import chain, islice, repeat
+from typing import Final, TypeAlias
 from zlib import crc32
 
 from fileserver.model.content.contents import extents_of
 from fileserver.model.files import NO_FILE, File, Name, StoredFile, as_file, size_in
-from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of
+from fileserver.model.names import end_of_prefix, path_of
 from fileserver.store.content.blob_table import BlobTable, Pins
-from fileserver.store.tables.files.attributes import shared_attribute
-from fileserver.store.tables.files.packed.entries import PageEntry, decode_entry, encode_entry
-from fileserver.store.tables.files.packed.page_list import PageList
+from fileserver.store.tables.files.packed.entries import decode_entry, encode_entry
+from fileserver.store.tables.files.packed.page_list import Order, PageList, Run
 from fileserver.store.tables.files.packed.pages import OpenPage
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import SHARDS
 
 _COMPACTED_AT_ONCE: Final = 32
-_PERCENT: Final = ord("%")
-_name_of: Final = attrgetter("name")
+_Item: TypeAlias = tuple[Name, File]
 
 
 def path_of_item(item: tuple[Name, File]) -> bytes:
@@ -41,19 +39,27 @@ def path_of_item(item: tuple[Name, File]) -> bytes:
     return path_of(item[0])
 
 
-def _merged_by_path(unpacked: Iterator[tuple[Name, File]], entries: Iterator[PageEntry]) -> Iterator[tuple[Name, File]]:
-    """Yield both kinds of file in order of path. Most are packed, and `merge` would take as long as decoding them."""
-    entry = next(entries, None)
-    for item in chain(unpacked, [None]):
-        bound = AFTER_ALL_PATHS if item is None else path_of(item[0])
-        while entry is not None:
-            name = entry[0]
-            if (path_of(name) if _PERCENT in name else name) >= bound:
+def _interleaved(
+    unpacked: Iterator[_Item], runs: Iterable[Run], order: Order, blobs: BlobTable | None
+) -> Iterator[Iterable[_Item]]:
+    """Yield both kinds of file in order, in lazy groups. `merge` would take as long as decoding the packed ones."""
+    item = next(unpacked, None)
+    for keys, names, entries in runs:
+        packed = zip(names, map(as_file, map(decode_entry, entries, repeat(blobs))), strict=True)
+        passed = 0
+        while item is not None:
+            place = bisect_left(keys, item[0] if order is None else order(item[0]))
+            if place == len(keys):
                 break
-            yield name, as_file(decode_entry(entry, None))
-            entry = next(entries, None)
-        if item is not None:
-            yield item
+            if place > passed:
+                yield islice(packed, place - passed)
+                passed = place
+            yield (item,)
+            item = next(unpacked, None)
+        yield packed
+    if item is not None:
+        yield (item,)
+        yield unpacked
 
 
 class FileMap(Mapping[Name, StoredFile]):
@@ -114,17 +120,8 @@ class FileMap(Mapping[Name, StoredFile]):
             return None
         if 2 * SHARDS * len(cached) >= self.limits.unpacked_max:
             cached.clear()  # Tracking the use of each file would cost more than decoding the busy ones again.
-        file = cached[name] = self._decode(entry)
+        file = cached[name] = decode_entry(entry, self._blobs)
         return file
-
-    def _decode(self, entry: PageEntry) -> StoredFile:
-        """Return the file of an entry, in a form that takes as little memory as one that was never packed."""
-        file = decode_entry(entry, self._blobs)
-        version, deadline_us, size, content, attributes, modified_us, origin = file
-        if not attributes:
-            return file
-        shared = tuple(map(shared_attribute, attributes))
-        return version, deadline_us, size, content, shared, modified_us, origin
 
     def _find(self, name: Name) -> StoredFile | None:
         file = self.shards[hash(name) % SHARDS].get(name)
@@ -150,9 +147,7 @@ class FileMap(Mapping[Name, StoredFile]):
         unpacked = self.unpacked.items_between(start, end)
         if not self.packed.files:
             return unpacked
-        entries, again = tee(self.packed.entries(start, end))
-        files = map(as_file, map(self._decode, entries))
-        return merge(unpacked, zip(map(_name_of, again), files, strict=True))
+        return chain.from_iterable(_interleaved(unpacked, self.packed.runs(start, end), None, self._blobs))
 
     def names_by_path(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Iterate over the names in a range of paths, in order of path."""
@@ -166,7 +161,7 @@ class FileMap(Mapping[Name, StoredFile]):
         unpacked = self.unpacked.items_by_path(start, end)
         if not self.packed.files:
             return unpacked
-        return _merged_by_path(unpacked, self.packed.entries(start, end, path_of))
+        return chain.from_iterable(_interleaved(unpacked, self.packed.runs(start, end, path_of), path_of, None))
 
     def sizes_between(self, start: Name, end: Name) -> Iterator[int]:
         """Iterate over the sizes of the files in a range of names, in no particular order."""
@@ -195,7 +190,7 @@ class FileMap(Mapping[Name, StoredFile]):
         entry = self.packed.get(name)
         if entry is None:
             return NO_FILE
-        file = self._cache_shard(name).get(name) or self._decode(entry)
+        file = self._cache_shard(name).get(name) or decode_entry(entry, self._blobs)
         self.remove_packed({name: file})
         self.unpacked.add(name, file)
         self.reused += 1

@@ -31,7 +31,7 @@ from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.content.contents import pieces_of
 from fileserver.model.files import FOLDER, NO_FILE, File, StoredFile, as_file, size_in
-from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of, path_ranges
+from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of, path_ranges, stored_name
 from fileserver.store.tables.files.file_map import FileMap, path_of_item
 from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import ShardedDict
@@ -41,6 +41,7 @@ SAVED_FILE_BYTES: Final = 300
 _SHARDED_FROM: Final = 10_000
 """Enlarging one dictionary of many more saved records would stall the server. Most views save next to none."""
 _AFTER_SLASH: Final = b"0"
+_PERCENT: Final = ord("%")
 _NO_RECORDS: Final = UnpackedFiles()
 
 
@@ -263,6 +264,8 @@ class PathView(StoreView):
 
     def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[tuple[bytes, File]]:
         ranges = (self._records.items_by_path(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
+        if _PERCENT not in prefix and stored_name(prefix) == prefix:  # Only escapes bring other names into the range.
+            return chain.from_iterable(ranges)
         items, again = tee(chain.from_iterable(ranges))
         names = map(itemgetter(0), again)
         return compress(items, map(methodcaller("startswith", prefix), names))

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain, repeat
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 import cbor2
@@ -28,11 +28,12 @@ from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.names import path_of
 from fileserver.model.schema import from_json, to_json
 from fileserver.store.content.blob_table import BlobTable
-from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
 
 NAME_SEPARATOR: Final = b"\n"
 HASH_BYTES: Final = 2
 _HEAD: Final = Struct("<qqqHH")
+_HEAD_BYTES: Final = _HEAD.size
 _ATTRIBUTES_LENGTH: Final = Struct(f"<{_HEAD.size - 2}xH")
 _SEPARATOR_BYTE: Final = ord(NAME_SEPARATOR)
 """Searching for a number is ten times as fast as for a byte string."""
@@ -51,6 +52,8 @@ class PageEntry(NamedTuple):
     record: bytes
 
 
+EntryFields: TypeAlias = tuple[Name, bytes, int, bool, bytes, bytes]
+"""A `PageEntry`, or a plain tuple with its fields."""
 as_entry: Final = partial(tuple.__new__, PageEntry)
 """Convert the fields of an entry, twice as fast as ``PageEntry(*fields)``."""
 
@@ -84,14 +87,23 @@ def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
     return as_entry((name, hash_of(name), size, bool(deadline_us or origin), blob_ids, record))
 
 
-def decode_entry(entry: PageEntry, blobs: BlobTable | None) -> StoredFile:
-    """Return a file that equals the one that was packed. Without ``blobs``, content that has any is left out."""
+def decode_entry(entry: EntryFields, blobs: BlobTable | None) -> StoredFile:
+    """Return a file that equals the one that was packed, and takes as little memory.
+
+    Listings pass no ``blobs``. Then content that has any is left out, and the attributes share no memory.
+    """
     _, _, size, _, blob_ids, record = entry
     version, deadline_us, modified_us, origin_bytes, attributes_bytes = _HEAD.unpack_from(record)
-    attributes_at = _HEAD.size + origin_bytes
+    if not (origin_bytes or attributes_bytes or blob_ids):
+        return version, deadline_us, size, record[_HEAD_BYTES:], (), modified_us, ()
+    attributes_at = _HEAD_BYTES + origin_bytes
     content_at = attributes_at + attributes_bytes
-    origin = from_json(Origin, record[_HEAD.size : attributes_at]).packed if origin_bytes else ()
-    attributes = _decode_attributes(record[attributes_at:content_at]) if attributes_bytes else ()
+    origin = from_json(Origin, record[_HEAD_BYTES:attributes_at]).packed if origin_bytes else ()
+    attributes: Attributes = ()
+    if attributes_bytes:
+        texts = iter(record[attributes_at:content_at].decode().split("\0"))
+        pairs = zip(texts, texts)  # noqa: B905 - the keyword takes as long as the rest
+        attributes = tuple(pairs if blobs is None else map(shared_attribute, pairs))
     content: Content = b""
     if not blob_ids:
         content = record[content_at:]
@@ -127,11 +139,6 @@ def _encode_attributes(attributes: Attributes) -> bytes | None:
     text = "\0".join(chain(*attributes))
     is_ambiguous = text.count("\0") >= 2 * len(attributes)
     return None if is_ambiguous else text.encode()
-
-
-def _decode_attributes(encoded: bytes) -> Attributes:
-    texts = iter(encoded.decode().split("\0"))
-    return tuple(zip(texts, texts))  # noqa: B905 - the keyword takes as long as the rest
 
 
 def _is_simple(rope: Rope) -> bool:

@@ -13,7 +13,7 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, compress, pairwise
 from math import ceil
 from operator import attrgetter
@@ -23,7 +23,7 @@ import attrs
 
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
-from fileserver.store.tables.files.packed.entries import PageEntry
+from fileserver.store.tables.files.packed.entries import EntryFields, PageEntry, as_entry
 from fileserver.store.tables.files.packed.pages import OpenPage, encode_page, may_contain, open_page, verify_page
 
 PAGE_BYTES: Final = 16 << 10
@@ -37,6 +37,8 @@ _record_of: Final = attrgetter("record")
 T = TypeVar("T")
 Order: TypeAlias = Callable[[Name], bytes] | None
 """`path_of` for the order of paths, or None for that of names."""
+Run: TypeAlias = tuple[Sequence[bytes], Sequence[Name], Iterator[EntryFields]]
+"""Consecutive entries, after the keys that they are sorted by and their names."""
 
 
 class ListedPage(NamedTuple):
@@ -52,7 +54,7 @@ class ListedPage(NamedTuple):
             return column[places.start : places.stop]
         return [column[place] for place in places if not self.removed >> place & 1]
 
-    def remaining_entries(self, page: OpenPage, places: range) -> Iterable[PageEntry]:
+    def remaining_entries(self, page: OpenPage, places: range) -> Iterator[EntryFields]:
         """Iterate over a part of the opened page without the removed entries."""
         entries = page.entries_at(places)
         if not self.removed:
@@ -62,7 +64,7 @@ class ListedPage(NamedTuple):
     def entries(self) -> Sequence[PageEntry]:
         """Return the remaining entries."""
         page = OpenPage(self.data)
-        return [*self.remaining_entries(page, range(len(page.names)))]
+        return [*map(as_entry, self.remaining_entries(page, range(len(page.names))))]
 
     def for_snapshot(self) -> bytes:
         """Return the page without any trace of the removed entries, which may have been purged."""
@@ -125,10 +127,12 @@ class PageList:
         ranges = self._ranges(start, end, order)
         return chain.from_iterable(listed.remaining(page.names, places) for listed, page, places in ranges)
 
-    def entries(self, start: bytes, end: bytes, order: Order = None) -> Iterator[PageEntry]:
-        """Iterate over the entries of the files that `names` returns."""
-        ranges = self._ranges(start, end, order)
-        return chain.from_iterable(listed.remaining_entries(page, places) for listed, page, places in ranges)
+    def runs(self, start: bytes, end: bytes, order: Order = None) -> Iterator[Run]:
+        """Yield the entries of the files that `names` returns, a page at a time."""
+        for listed, page, places in self._ranges(start, end, order):
+            names = listed.remaining(page.names, places)
+            keys = names if order is None else listed.remaining(page.paths, places)
+            yield keys, names, listed.remaining_entries(page, places)
 
     def sizes(self, start: Name, end: Name) -> Iterator[int]:
         """Iterate over the sizes of the files that `names` returns."""
@@ -154,8 +158,8 @@ class PageList:
         for number in range(first, bisect_left(self.first_names, end, key=order)):
             listed = self.pages[number]
             page = open_page(listed.data)
-            places = range(bisect_left(page.names, start, key=order), bisect_left(page.names, end, key=order))
-            yield listed, page, places
+            keys = page.names if order is None else page.paths
+            yield listed, page, range(bisect_left(keys, start), bisect_left(keys, end))
 
     # Changes
 

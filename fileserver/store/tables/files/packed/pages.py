@@ -22,9 +22,11 @@ import cramjam
 
 from fileserver.model.content.blob_checksums import add_to_checksum
 from fileserver.model.files import Name
+from fileserver.model.names import path_of
 from fileserver.store.tables.files.packed.entries import (
     HASH_BYTES,
     NAME_SEPARATOR,
+    EntryFields,
     PageEntry,
     as_entry,
     attribute_bytes_in,
@@ -34,6 +36,7 @@ from fileserver.store.tables.files.packed.entries import (
 _WORD: Final = struct.Struct("<I")
 _COUNT_AT: Final = _WORD.size
 _HASHES_AT: Final = _COUNT_AT + 1
+_PERCENT: Final = ord("%")
 _OPEN_PAGES: Final = 256
 """A run of writes looks each of its names up several times."""
 
@@ -71,7 +74,7 @@ def verify_page(page: bytes) -> None:
 class OpenPage:
     """A decompressed page. An entry's *place* is its position among the `names`."""
 
-    __slots__ = ("_hashes", "_lengths", "_offsets", "_parts", "are_indexed", "names", "sizes")
+    __slots__ = ("_hashes", "_lengths", "_offsets", "_parts", "_paths", "are_indexed", "names", "sizes")
 
     def __init__(self, page: bytes) -> None:
         """Raises CorruptPage."""
@@ -81,12 +84,21 @@ class OpenPage:
         self._hashes: Final = page[_HASHES_AT:block_at]
         read = BytesIO(cramjam.lz4.decompress_block(page[block_at:])).read
         (names_bytes,) = _WORD.unpack(read(_WORD.size))
-        self.names: Final = read(names_bytes).split(NAME_SEPARATOR)
+        all_names = read(names_bytes)
+        self.names: Final = all_names.split(NAME_SEPARATOR)
+        self._paths: Sequence[bytes] = () if _PERCENT in all_names else self.names
         self.sizes: Final[Sequence[int]] = struct.unpack(f"<{count}Q", read(8 * count))
         self._lengths: Final[Sequence[int]] = struct.unpack(f"<{2 * count}H", read(4 * count))
         self.are_indexed: Final = read(count)
         self._parts: Final = read()
         self._offsets: list[int] = []
+
+    @property
+    def paths(self) -> Sequence[bytes]:
+        """The path of each name."""
+        if not self._paths:
+            self._paths = [*map(path_of, self.names)]
+        return self._paths
 
     @property
     def blob_ids(self) -> bytes:
@@ -112,9 +124,9 @@ class OpenPage:
 
     def entries(self) -> list[PageEntry]:
         """Return all entries."""
-        return [*self.entries_at(range(len(self.names)))]
+        return [*map(as_entry, self.entries_at(range(len(self.names))))]
 
-    def entries_at(self, places: range) -> Iterator[PageEntry]:
+    def entries_at(self, places: range) -> Iterator[EntryFields]:
         """Iterate over consecutive entries, without a line of Python for each."""
         count = len(self.names)
         part = slice(places.start, places.stop)
@@ -122,7 +134,7 @@ class OpenPage:
         blob_ids = self._read_parts(places.start, places.stop)
         records = self._read_parts(count + places.start, count + places.stop)
         columns = self.names[part], hashes[part], self.sizes[part], self.are_indexed[part], blob_ids, records
-        return map(as_entry, zip(*columns, strict=True))
+        return zip(*columns, strict=True)
 
     def _read_parts(self, start: int, stop: int) -> Iterator[bytes]:
         stream = BytesIO(self._parts)
