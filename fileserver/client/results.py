@@ -24,6 +24,7 @@ from fileserver.model.values import frozen, mutable
 T = TypeVar("T")
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
 _PERCENT: Final = ord("%")
+_shared_date: Final = lru_cache(maxsize=256)(date_of)  # The files of one transaction share their date.
 
 
 class EscapedBytes(bytes):
@@ -328,7 +329,7 @@ def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
     info.version = version
     info.size_bytes = size
     info.expires_in_seconds = deadline_us // MICROSECONDS
-    info.modified = date_of(modified_us)
+    info.modified = _shared_date(modified_us)
     info.attributes = dict(attributes) if attributes else {}
     info.identity = file.identity if origin else version
     for field, value in _fields_of(fate):

@@ -155,10 +155,10 @@ def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE) ->
     return _in_one_line(f"{{{_members_of(name, file, clock_us, fate, with_renamed=True)}}}").encode()
 
 
-def _members_of(name: Name, file: File, clock_us: int, fate: Fate, *, with_renamed: bool) -> str:
+def _members_of(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE, *, with_renamed: bool = False) -> str:
     """Return the members of a file's JSON object. Listings run this for each file, so a plain one takes few calls."""
     version, deadline_us, size, _, attributes, modified_us, origin = file
-    quoted_name = _quoted(text_of(name))
+    quoted_name = _quoted(name.decode("utf-8", "replace"))  # `text_of` would take twice as long.
     quoted_path = _quoted(text_of(path_of(name))) if _PERCENT in name else quoted_name
     if not version:
         return f'"name": {quoted_name}, "path": {quoted_path}, "folder": true'
@@ -217,12 +217,9 @@ def encode_entries(page: FilePage) -> bytes:
     """Return a line for each file or folder of a listing."""
     clock_us = page.clock_us
     fates = page.fates
-    return _lines_of(
-        [
-            _members_of(name, file, clock_us, fates.get(name, NO_FATE) if fates else NO_FATE, with_renamed=False)
-            for name, file in page.files
-        ]
-    )
+    if not fates:
+        return _lines_of([_members_of(name, file, clock_us) for name, file in page.files])
+    return _lines_of([_members_of(name, file, clock_us, fates.get(name, NO_FATE)) for name, file in page.files])
 
 
 def _lines_of(objects: list[str]) -> bytes:
