@@ -7,7 +7,7 @@ and write them again within seconds. The cluster can't wait for that, since it p
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from typing import Final
@@ -18,6 +18,7 @@ from fileserver.client.errors import ClientError
 from fileserver.client.results import Change
 from fileserver.client.watches.feed import Feed
 from fileserver.model.locks.lock_marks import is_announcement
+from fileserver.model.names import path_of
 from fileserver.model.queries import ListVersions
 
 GRACE_SECONDS = 5.0
@@ -46,6 +47,10 @@ class GracePeriod:
         """Whether an announcement is missing, and may still come back."""
         return bool(self._missing) and not self.is_over
 
+    def note_loaded(self, paths: Container[str]) -> None:
+        """Take the files of a mirror that has started over."""
+        self._missing.difference_update([name for name in self._missing if path_of(name).decode() in paths])
+
     async def note(self, changes: Sequence[Change]) -> None:
         """Take the next changes of a watch."""
         latest = {change.name: change for change in changes}
@@ -68,6 +73,11 @@ class OutageGrace:
         self._period: GracePeriod | None = None
         self._outage_at = -math.inf
         self._noted_version = 0
+
+    def note_loaded(self, paths: Container[str]) -> None:
+        """Stop waiting for the announcements that came back while the mirror had to start over."""
+        if self._period is not None:
+            self._period.note_loaded(paths)
 
     async def holds_back(self, confirmed_at: float) -> bool:
         """Return whether the feed's changes should wait. ``confirmed_at`` is from before the latest ones arrived."""

@@ -26,6 +26,8 @@ from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.grace import OutageGrace
 from fileserver.client.watches.snapshot import NO_FILES, Snapshot
 from fileserver.client.watches.watch import Watcher
+from fileserver.model.content.contents import bytes_of
+from fileserver.model.files import File, Name
 from fileserver.model.names import path_of
 
 T = TypeVar("T")
@@ -59,7 +61,9 @@ class Mirroring:
         """What keeps the mirror from being updated, if that is something other than an unreachable cluster."""
         self._driver: Final = session.driver
         self._prefix: Final = prefix
-        self._watcher: Final = Watcher(session, prefix, None, confirm_seconds=CONFIRM_SECONDS)
+        self._watcher: Final = Watcher(session, prefix, None, confirm_seconds=CONFIRM_SECONDS, on_load=self._load)
+        self._loaded: dict[str, bytes] = {}
+        """The files of the feed's latest ``reset``, until that is published."""
         self._grace: Final = OutageGrace(session, self._watcher.feed) if has_grace else None
         self._on_update: Final = on_update
         self._confirmed_at = NEVER_CONFIRMED
@@ -181,12 +185,18 @@ class Mirroring:
         """Return whether the files could be loaded, but the cluster keeps no history."""
         return isinstance(error, BadRequestError) and not isinstance(error, DeniedError) and self._watcher.is_loaded
 
+    def _load(self, files: Iterator[tuple[Name, File]]) -> None:
+        self._loaded = {path_of(name).decode(): bytes_of(file.content) for name, file in files}
+        if self._grace is not None:
+            self._grace.note_loaded(self._loaded)
+
     def _publish(self) -> None:
         """Show all transactions that have arrived completely."""
         feed = self._watcher.feed
         if feed.transactions or feed.boundary != self.snapshot.version:
             changes = [change for _ in range(feed.transactions) for change in feed.take_transaction()]
-            snapshot = self.snapshot.updated(changes, feed.boundary)
+            snapshot = self.snapshot.updated(changes, feed.boundary, self._loaded)
+            self._loaded = {}
             self._on_update(snapshot)
             # The snapshot goes first, so that another thread never sees the new age with the old files.
             self.snapshot = snapshot

@@ -78,8 +78,8 @@ class Snapshot(Mapping[str, bytes]):
         """Return whether an update between two snapshots of one mirror has changed a file. This takes constant time."""
         return self._recent is not earlier._recent
 
-    def updated(self, changes: Iterable[Change], version: int) -> Snapshot:
-        """Return the snapshot that some changes lead to."""
+    def updated(self, changes: Iterable[Change], version: int, loaded: Mapping[str, bytes] | None = None) -> Snapshot:
+        """Return the snapshot that some changes lead to. A ``reset`` starts over with the ``loaded`` files."""
         base = self
         contents: dict[str, bytes | None] = {}  # None for a file that is gone.
         appended: dict[str, list[bytes]] = {}
@@ -88,7 +88,7 @@ class Snapshot(Mapping[str, bytes]):
             what = change.what
             if what == "reset":
                 base = NO_FILES
-                contents = {}
+                contents = dict(loaded or {})
                 appended = {}
             elif what == "append":
                 appended.setdefault(name, []).append(change.content)

@@ -29,6 +29,7 @@ from fileserver.client.watches.following import AsyncFollowing, Following
 from fileserver.client.watches.subscription import Dialogue, Stage, Subscription
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead
+from fileserver.model.files import File, Name
 
 SILENCE_SECONDS = 3.0
 """How often to find out whether the server still works."""
@@ -52,11 +53,13 @@ class Watcher:
         confirm_seconds: float = math.inf,
         with_content: bool = True,
         borrows_connection: bool = False,
+        on_load: Callable[[Iterator[tuple[Name, File]]], None] | None = None,
     ) -> None:
         """``confirm_seconds`` says how often to renew the feed's ``confirmed_at``, if that is needed.
 
         Unless ``with_content``, changes may lack their content, and no files follow a ``reset``. With
-        ``borrows_connection``, the watch takes an idle connection of the session, which `end` returns.
+        ``borrows_connection``, the watch takes an idle connection of the session, which `end` returns. ``on_load``
+        gets the files of each ``reset`` instead of the feed, which saves creating and sorting a change for each.
         """
         self._subscription: Subscription | None = None
         self._is_closed = False
@@ -68,6 +71,7 @@ class Watcher:
         self._confirm_seconds: Final = confirm_seconds
         self._with_content: Final = with_content
         self._borrows_connection: Final = borrows_connection
+        self._on_load: Final = on_load
         self._trust_warning: Final = TrustWarning()
         self._patience_seconds = _PATIENCE_SECONDS
         self.replacements = session.servers.replacements
@@ -235,6 +239,8 @@ class Watcher:
         version = expect(DumpHead, items[0]).version
         files = files_in(items[1:])
         items.clear()  # Otherwise the pages would keep the files alive.
+        if self._on_load is not None:
+            self._on_load(drained(files))  # This leaves none for the feed.
         self.feed.reset(drained(files), version, asked_at)
         self.is_loaded = True
         self.load_seconds = session.driver.lease_time() - asked_at

@@ -1,9 +1,12 @@
 """Mirrors and ``get`` deliver announcements, and bridge the gap that an outage leaves."""
 
+from queue import Queue
+
 import pytest
 
 from fileserver.client import Client
 from fileserver.client.watches import grace
+from fileserver.client.watches.watch import Watcher
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -44,6 +47,25 @@ def test_a_mirror_waits_for_announcements_but_not_for_data(client, server, make_
         assert not mirror.wait_for_version(expire(client, "web/a"), 0.3)
         assert list(mirror) == ["web/a"]
         assert mirror.wait_for_version(client.write("web/a", "host", attributes=ANNOUNCED), 60)
+
+
+@pytest.mark.usefixtures("after_an_outage")
+def test_a_mirror_stops_waiting_for_an_announcement_that_it_finds_when_it_starts_over(client, monkeypatch):
+    client.write("web/a b", "host", attributes=ANNOUNCED)
+    with client.mirror("web/") as mirror:
+        assert not mirror.wait_for_version(expire(client, "web/a b"), 0.3)
+        receive = Watcher.receive
+        versions = Queue()
+
+        async def miss_the_announcement(watcher):
+            monkeypatch.setattr(Watcher, "receive", receive)
+            watcher.reload()
+            versions.put(client.write("web/a b", "back", attributes=ANNOUNCED))
+            return await receive(watcher)
+
+        monkeypatch.setattr(Watcher, "receive", miss_the_announcement)
+        assert mirror.wait_for_version(versions.get(timeout=60), 60)
+        assert dict(mirror) == {"web/a b": b"back"}
 
 
 @pytest.mark.usefixtures("after_an_outage")
