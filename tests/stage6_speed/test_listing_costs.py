@@ -18,7 +18,7 @@ from fileserver.client import Client
 from fileserver.client.core.connection import Connection
 from fileserver.model.commands import CheckUnchanged, Proposal, SetRule, Write
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.queries import ListAllVersions, ListVersions
+from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions
 from fileserver.protocol.details import parse_versions
 from fileserver.protocol.encoder import encode_request
 from fileserver.store.tables.files.packed.page_list import PageList
@@ -72,7 +72,7 @@ LINES_PER_FILE = {
     "dir": 41,
     "scan": 21,
     "read_all": 44,
-    "mirror": 49,
+    "mirror": 27,
 }
 
 
@@ -104,11 +104,12 @@ def test_reading_packed_files_in_order_searches_for_none() -> None:
         assert run(store, do.propose(CheckUnchanged(b"0", store.version, 1000))) == [0]
 
 
-@pytest.mark.parametrize(("days", "lines_max"), [(0, 180), (7, 470)], ids=["without the safety net", "with it"])
+@pytest.mark.parametrize(("days", "lines_max"), [(0, 125), (7, 390)], ids=["without the safety net", "with it"])
 def test_deleting_a_folder_runs_few_lines_for_each_packed_file(days: int, lines_max: int) -> None:
     store = filled(1000, PACKED, history_bytes=MIB)
     run(store, net_days(days))
-    assert lines_run(lambda: run(store, do.delete_all(b"0"))) / 1000 < lines_max
+    with patch.object(PageList, "get", side_effect=AssertionError):
+        assert lines_run(lambda: run(store, do.delete_all(b"0"))) / 1000 < lines_max
     assert not store.files
 
 
@@ -141,6 +142,14 @@ def test_rm_of_a_large_folder_names_few_files(server: str, requests: list[object
         assert not client.list()
     assert len(changes) <= 4
     assert sum(len(each.commands) for each in changes) < 50
+
+
+def test_a_long_scan_fetches_larger_pages(server: str, requests: list[object]) -> None:
+    with Client([server]) as client:
+        fill(client, "big/", 1500)
+        requests.clear()
+        assert len([*client.scan("big/")]) == 1500
+    assert [each.limit for each in requests if isinstance(each, ListFiles)] == [1000, 4001]
 
 
 def test_versions_fetches_pages(server: str, requests: list[object]) -> None:

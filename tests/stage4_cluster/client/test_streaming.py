@@ -159,7 +159,7 @@ def test_problems_with_files_change_nothing(client):
     assert client.stat("kept").version == version
 
 
-@pytest.mark.parametrize("count", [0, 4, 5, 6, 9, 23])
+@pytest.mark.parametrize("count", [0, 4, 5, 6, 9, 25, 26])
 def test_a_scan_has_the_files_of_a_list(client, monkeypatch, count):
     monkeypatch.setattr(operations, "PAGE_FILES", 5)
     with client.transaction() as transaction:
