@@ -99,11 +99,9 @@ def decode_entry(entry: EntryFields, blobs: BlobTable | None) -> StoredFile:
     attributes_at = _HEAD_BYTES + origin_bytes
     content_at = attributes_at + attributes_bytes
     origin = from_json(Origin, record[_HEAD_BYTES:attributes_at]).packed if origin_bytes else ()
-    attributes: Attributes = ()
-    if attributes_bytes:
-        texts = iter(record[attributes_at:content_at].decode().split("\0"))
-        pairs = zip(texts, texts)  # noqa: B905 - the keyword takes as long as the rest
-        attributes = tuple(pairs if blobs is None else map(shared_attribute, pairs))
+    attributes = _decode_attributes(record[attributes_at:content_at]) if attributes_bytes else ()
+    if attributes and blobs is not None:
+        attributes = tuple(map(shared_attribute, attributes))
     content: Content = b""
     if not blob_ids:
         content = record[content_at:]
@@ -139,6 +137,11 @@ def _encode_attributes(attributes: Attributes) -> bytes | None:
     text = "\0".join(chain(*attributes))
     is_ambiguous = text.count("\0") >= 2 * len(attributes)
     return None if is_ambiguous else text.encode()
+
+
+def _decode_attributes(encoded: bytes) -> Attributes:
+    texts = iter(encoded.decode().split("\0"))
+    return tuple(zip(texts, texts))  # noqa: B905 - the keyword takes as long as the rest
 
 
 def _is_simple(rope: Rope) -> bool:
