@@ -1,17 +1,18 @@
 """Remembers the checksums of local files, so that ``put`` and ``get`` needn't read unchanged files again.
 
 A *fact* is a line of text: the file with this device, inode, size, mtime and ctime has this checksum. A comparison only
-asks whether the fact that it expects is known. Nothing is parsed, so a damaged line merely matches no question.
+asks whether the fact that it expects is known. Nothing is parsed, so a damaged line simply never matches.
 
-A fact stays true if every later write changes the ctime, which no program can set. Three kinds of write don't:
+A fact stays true if every later write changes the ctime, which no program can set. Four kinds of write don't:
 
 - A write in the same clock tick as the previous change. So the ctime must be older than a tick, as in Git's index.
 - A write that is in progress, because the kernel sets the times before it copies the data. So the mtime must be old.
 - A write through ``mmap`` to a page that is already dirty, because only page faults set the times. Writeback makes the
   page fault again, so it is started before the file is read. That rules out tmpfs, which has no writeback.
+- A write that reached the disk before a crash, while its ctime was still in memory. So facts last only until a reboot.
 
-Each pair of a local directory and a remote folder has one list of facts. A run replaces that list with the facts that
-it has confirmed, so the last of several concurrent runs wins, and outdated facts disappear.
+Each pair of a local directory and a remote folder has one list: the boot id, and then its facts. A run replaces that
+list with the facts that it has confirmed, so the last of several concurrent runs wins, and outdated facts disappear.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ from fileserver.client.transfer.local import LocalFile
 from fileserver.client.transfer.parallel import SMALL_BYTES
 from fileserver.client.transfer.threads import in_thread
 from fileserver.client.transfer.transfer import Transfer
+from fileserver.platforms.entries import entries
 
+_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _SECOND_NS: Final = 10**9
 _CTIME_AGE_NS_MIN: Final = _SECOND_NS // 10
 """Ten times the longest tick of Linux's clock for files."""
@@ -48,13 +51,16 @@ class ChecksumCache:
     def __init__(self, transfer: Transfer) -> None:
         self._transfer: Final = transfer
         self._path: Final = _list_path(transfer)
+        self._boot_id: Final = _boot_id()
         self._loaded: Final = self._load()
         self._confirmed: Final[set[str]] = set()
 
     def _load(self) -> set[str]:
         if self._path is not None:
             with suppress(OSError):
-                return {*self._path.read_text("ascii", errors="replace").splitlines()}
+                boot_id, *facts = self._path.read_text("ascii", errors="replace").split("\n")
+                if boot_id == self._boot_id:
+                    return {*facts}
         return set()
 
     def confirms(self, local: LocalFile, checksum: Checksum) -> bool:
@@ -71,7 +77,7 @@ class ChecksumCache:
             return None
         now_ns = time.time_ns()
         local = LocalFile.of(os.fstat(file.fileno()))
-        if not self._transfer.directory.file_systems.dates_every_write(local.device):
+        if not self._transfer.directory.file_systems.has_reliable_ctime(local.device):
             return None
         if local.ctime_ns % _SECOND_NS == 0:  # With small inodes, ext4 stores only whole seconds.
             return None
@@ -82,7 +88,7 @@ class ChecksumCache:
                 start_writeback(file.fileno())
             else:
                 await in_thread(start_writeback, file.fileno())
-        except OSError:
+        except (OSError, ImportError):  # Python can be built without ctypes.
             return None
         return local
 
@@ -96,15 +102,23 @@ class ChecksumCache:
             return
         with suppress(OSError):
             if self._confirmed == self._loaded:
-                os.utime(self._path)  # The lists that were used longest ago are evicted first.
+                os.utime(self._path)  # The least recently used lists are evicted first.
             else:
-                _write(self._path, "\n".join(islice(self._confirmed, _FACTS_MAX)))
+                _write(self._path, "\n".join((self._boot_id, *islice(self._confirmed, _FACTS_MAX))))
                 _evict(self._path.parent)
 
 
 def _fact(local: LocalFile, checksum: Checksum) -> str:
     status = f"{local.device} {local.inode} {local.size_bytes} {local.mtime_ns} {local.ctime_ns}"
     return f"{status} {checksum.algorithm} {checksum.text}"
+
+
+def _boot_id() -> str:
+    """Return the kernel's id for this boot. Without /proc, return one that no list has."""
+    try:
+        return _BOOT_ID.read_text("ascii").strip()
+    except OSError:
+        return os.urandom(16).hex()
 
 
 def _list_path(transfer: Transfer) -> Path | None:
@@ -116,7 +130,7 @@ def _list_path(transfer: Transfer) -> Path | None:
     except (OSError, RuntimeError):  # A service may have no home directory.
         return None
     # Under sudo, the home can be another user's. Root must neither trust that user's lists nor create folders there.
-    if owner not in (0, os.geteuid()):
+    if owner not in (0, entries.user_id()):
         return None
     if folder.is_relative_to(directory):  # The list mustn't become one of the files that are transferred.
         path = os.fsencode(folder.relative_to(directory)) + b"/"

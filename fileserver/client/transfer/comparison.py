@@ -29,6 +29,7 @@ _MEMO: Final = "user.quintet.checksum"
 """The extended attribute of a local file that remembers the checksum of a remote version which has none."""
 _COARSEST_TICK_NS: Final = 2 * 10**9
 """The resolution of FAT."""
+_HAS_CACHE: Final[bool] = sys.platform == "linux"
 _CACHED_FILES_MIN: Final = 100
 _CACHED_BYTES_MIN: Final = 1 << 20
 """Below both limits, reading the files is quicker than using the cache."""
@@ -36,7 +37,7 @@ _CACHED_BYTES_MIN: Final = 1 << 20
 
 def open_cache(transfer: Transfer, files: Collection[LocalFile]) -> ChecksumCache | None:
     """Return the cached checksums of a transfer with these local files; None if the transfer uses no cache."""
-    if sys.platform != "linux" or transfer.rules.is_forced:
+    if not _HAS_CACHE or transfer.rules.is_forced:
         return None
     if len(files) < _CACHED_FILES_MIN and sum(file.size_bytes for file in files) < _CACHED_BYTES_MIN:
         return None

@@ -18,7 +18,7 @@ macOS has no syncfs. Its fsync quickly hands a file to the drive, and one slow f
 """
 _FOREIGN: Final = frozenset(b"vfat msdos exfat ntfs fuseblk cifs smb3 smbfs vboxsf windows".split())
 _FLUSHED_AS_A_WHOLE: Final = frozenset(b"ext3 ext4 xfs btrfs f2fs overlay tmpfs apfs hfs".split())
-_DATE_EVERY_WRITE: Final = frozenset((b"ext4", b"xfs"))
+_WITH_RELIABLE_CTIME: Final = frozenset((b"ext4", b"xfs"))
 _SYNC_FILE_RANGE_WAIT_BEFORE: Final = 1
 _SYNC_FILE_RANGE_WRITE: Final = 2
 
@@ -37,9 +37,9 @@ class FileSystems:
         """Return whether `flush_whole` makes all files durable. FUSE, for one, accepts the call and ignores it."""
         return self._type_of(device) in _FLUSHED_AS_A_WHOLE
 
-    def dates_every_write(self, device: int) -> bool:
+    def has_reliable_ctime(self, device: int) -> bool:
         """Return whether the first write after `start_writeback` sets a file's ctime, from this machine's clock."""
-        return self._type_of(device) in _DATE_EVERY_WRITE
+        return self._type_of(device) in _WITH_RELIABLE_CTIME
 
 
 def flush_whole(descriptor: int) -> None:
@@ -57,7 +57,7 @@ def flush_whole(descriptor: int) -> None:
 def start_writeback(descriptor: int) -> None:
     """Start writing all dirty pages of a file, without waiting for the disk. Linux only; raises OSError."""
     if _sync_file_range()(descriptor, 0, 0, _SYNC_FILE_RANGE_WAIT_BEFORE | _SYNC_FILE_RANGE_WRITE):
-        raise OSError("sync_file_range has failed")
+        raise OSError("the file's writeback can't be started")
 
 
 @cache

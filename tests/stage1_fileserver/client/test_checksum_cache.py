@@ -37,7 +37,7 @@ def lists(tmp_path, monkeypatch):
 
 @pytest.fixture
 def tree(tmp_path, lists):
-    if not FileSystems().dates_every_write(tmp_path.stat().st_dev):
+    if not FileSystems().has_reliable_ctime(tmp_path.stat().st_dev):
         pytest.skip("the temporary directory isn't on ext4 or XFS")
     return make_tree(tmp_path / "tree")
 
@@ -104,6 +104,15 @@ def test_force_reads_everything(client, tree, opened):
     fill_cache(client, tree)
     opened.clear()
     client.put(tree, "tree/", force=True)
+    assert opened == {*NAMES}
+
+
+def test_everything_is_read_again_after_a_reboot(client, tree, tmp_path, opened, monkeypatch):
+    fill_cache(client, tree)
+    (tmp_path / "boot_id").write_text("another boot\n")
+    monkeypatch.setattr("fileserver.client.transfer.checksum_cache._BOOT_ID", tmp_path / "boot_id")
+    opened.clear()
+    client.put(tree, "tree/")
     assert opened == {*NAMES}
 
 
@@ -192,7 +201,7 @@ def test_a_list_forgets_files_that_are_gone(client, tree, lists):
     (tree / "a/0").unlink()
     client.put(tree, "tree/")
     (path,) = lists.iterdir()
-    assert len(path.read_text().splitlines()) == 4
+    assert len(path.read_text().splitlines()[1:]) == 4
 
 
 @pytest.mark.parametrize(("count", "size_bytes", "kept"), [(1005, 0, 999), (4, 100 << 20, 2)])

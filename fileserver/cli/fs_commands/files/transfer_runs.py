@@ -8,7 +8,7 @@ import signal
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, nullcontext
 from datetime import datetime
 from functools import partial
 from itertools import product
@@ -272,7 +272,8 @@ class _Run:
                     raise click.UsageError(str(error)) from None
                 return await self._copy_all(transfers, phases)
 
-        with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()), rare_collections():
+        collections = nullcontext() if self.options.follows else rare_collections()  # A follower runs for months.
+        with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()), collections:
             status, message = asyncio.run(main())
         if message:
             fail(message, status)
