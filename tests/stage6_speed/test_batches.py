@@ -198,6 +198,25 @@ def test_a_partial_restore_looks_up_each_file_once(server, client, tmp_path) -> 
     assert len(client.list("again/")) == 200
 
 
+def test_consecutive_uploads_share_a_status(client, monkeypatch) -> None:
+    checked = []
+    check = Connection.check
+
+    def counted(connection, *arguments):
+        checked.append(connection)
+        return check(connection, *arguments)
+
+    monkeypatch.setattr(Connection, "check", counted)
+    seconds = 0.0
+    monkeypatch.setattr(client.session.driver, "now", lambda: seconds)
+    for _ in range(3):
+        client.write("consecutive", bytes(2 << 20))
+    assert len(checked) == 1
+    seconds = 0.5
+    client.write("consecutive", bytes(2 << 20))
+    assert len(checked) == 2
+
+
 def test_versioning_adds_no_request_to_the_store(server, client) -> None:
     def s3(method: str, path: str, body: bytes | None = None, **headers: str) -> tuple[HTTPMessage, bytes]:
         return fetch(server, "s3", method, path, body, **headers)

@@ -45,6 +45,8 @@ from fileserver.protocol.requests import Introduce, Request
 
 RECENT_SECONDS = 1.0
 """A server that has replied this recently is taken to be working."""
+_JUST_UPLOADED_SECONDS: Final = 0.1
+"""An upload that has succeeded this recently shows more than a status would."""
 STATUS_SECONDS: Final = 5.0
 """How often a busy connection asks for the status, which names the members."""
 _REFUSAL_SECONDS: Final = 0.05
@@ -84,6 +86,8 @@ class Connection:
         self.is_signed_in = False
         self.reply_seconds = 0.0
         """How long the last reply took to begin."""
+        self.uploaded_at = -math.inf
+        """When the last upload succeeded."""
         self.is_reusable = True
         """False once an exchange has failed or was interrupted, so that nobody else can get its reply."""
         self.now: Final = driver.now
@@ -116,12 +120,16 @@ class Connection:
             raise self.exception_for(item)
 
     def needs_check(self, call: Call) -> bool:
-        """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
+        """Return whether to `check` the server first.
+
+        A short request to a server that has just replied needn't, nor does an upload that directly follows another.
+        """
         now = self.now()
         is_transfer = call.is_long or (call.keeps_connection and type(call.request) not in (Locate, Watch))
         was_idle = now >= self._last_reply_at + RECENT_SECONDS
         is_status_old = now >= self._checked_at + STATUS_SECONDS
-        return is_transfer or was_idle or is_status_old
+        follows_upload = call.is_change and now < self.uploaded_at + _JUST_UPLOADED_SECONDS
+        return (is_transfer and not follows_upload) or was_idle or is_status_old
 
     async def check(self, until: float, *, needs_leader: bool = True) -> None:
         """Ask whether the server can execute requests. Raises AttemptError if it can't, or doesn't reply in time.

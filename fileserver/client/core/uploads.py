@@ -58,7 +58,8 @@ class Upload(Loan):
         pieces: list[bytes] = []
         replies = self._connection.encode(self._call, 0, pieces)
         await self._send(pieces[:-1], replies - 1)
-        return await self._finish(pieces[-1:])
+        await self._send(pieces[-1:], 0)
+        return await self._receive_outcome()
 
     async def begin(self) -> None:
         """Send what precedes the content, which belongs to the last command. Raises AttemptError as well."""
@@ -92,10 +93,16 @@ class Upload(Loan):
 
     async def commit(self, attributes: Attributes = ()) -> Reply:
         """Add attributes, make the change, and return the reply."""
+        await self.send_commit(attributes)
+        return await self.outcome()
+
+    async def send_commit(self, attributes: Attributes = ()) -> None:
+        """Like `commit`, but leave the reply to `outcome`. Other uploads can proceed in between."""
         try:
             if not self._proposal.is_transaction:
                 assert not attributes, "the caller has to announce a trailer"
-                return await self._finish([_LINE_END])
+                await self._send([_LINE_END], 0)
+                return
             if self._size_bytes is not None:
                 await self._send([_LINE_END], 0)
             elif self._collected:
@@ -103,13 +110,18 @@ class Upload(Loan):
             if attributes:
                 await self._send(encode(Trailer(encode_attributes(attributes))), 1)
             await self._take_replies()
-            return await self._finish(encode(Commit(self._proposal.once)))
+            await self._send(encode(Commit(self._proposal.once)), 0)
         except AttemptError as failure:
             raise self._fail(failure) from failure
 
-    async def _finish(self, last_pieces: Sequence[bytes]) -> Reply:
-        """Send the bytes that make the change, and return its reply."""
-        await self._send(last_pieces, 0)
+    async def outcome(self) -> Reply:
+        """Return the reply to `send_commit`."""
+        try:
+            return await self._receive_outcome()
+        except AttemptError as failure:
+            raise self._fail(failure) from failure
+
+    async def _receive_outcome(self) -> Reply:
         connection = self._connection
         size_bytes = self._size_bytes or 0
         seconds = self._silence_seconds
@@ -127,6 +139,7 @@ class Upload(Loan):
             failure.maybe_applied = fits and not isinstance(failure, NotAServerError)
             raise
         connection.is_reusable = True
+        connection.uploaded_at = connection.now()
         return reply
 
     async def _collect(self, piece: bytes) -> None:
@@ -152,7 +165,7 @@ class Upload(Loan):
         connection.origin.check("upload")
         stream = self._stream
         self._owed_replies += replies
-        for piece in joined(pieces):
+        for piece in pieces if len(pieces) == 1 else joined(pieces):
             for start in range(0, len(piece) or 1, LONG_BYTES):
                 data = piece[start : start + LONG_BYTES]
                 while not (stream.parser.is_idle and stream.channel.is_quiet()):
