@@ -198,6 +198,16 @@ def test_a_partial_restore_looks_up_each_file_once(server, client, tmp_path) -> 
     assert len(client.list("again/")) == 200
 
 
+def test_a_partial_restore_commits_large_files_together(server, client, tmp_path) -> None:
+    for number in range(12):
+        client.write(f"photos/{number}", bytes(1_100_000))
+    backup = str(tmp_path / "backup")
+    run_fs(server, "backup", backup)
+    entries = growth(server, ENTRIES, lambda: run_fs(server, "restore", backup, "--only", "photos/", "--into", "back/"))
+    assert entries <= 12 + 6  # Each blob is promised in an entry of its own.
+    assert len(client.list("back/")) == 12
+
+
 def test_consecutive_uploads_share_a_status(client, monkeypatch) -> None:
     checked = []
     check = Connection.check

@@ -26,6 +26,8 @@ from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of, is_jour
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 SMALL_BYTES: Final = 1024 * 1024
+"""Larger content is compared by its checksum."""
+HELD_BYTES: Final = 4 * SMALL_BYTES
 """Larger content is never held in memory."""
 
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from fileserver.backup.batches import naming
-from fileserver.backup.partial.selection import SMALL_BYTES, ChosenFiles, Entry, checksum_of
+from fileserver.backup.partial.selection import HELD_BYTES, SMALL_BYTES, ChosenFiles, Entry, checksum_of
 from fileserver.backup.sources import DamagedContent
 from fileserver.client import (
     BadRequestError,
@@ -37,7 +37,7 @@ from fileserver.client.transfer.report import Report
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
-from fileserver.model.content.contents import bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
 from fileserver.model.locks.lock_marks import is_lock, without_mark
@@ -46,6 +46,9 @@ from fileserver.model.queries import Info, Query, ReadRange
 from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of, is_journal
 
 _BATCH_FILES: Final = 500
+_BATCH_BYTES: Final = 2 * HELD_BYTES
+_LOGGED_BYTES: Final = 1024 * 1024
+"""The limit for the part of a batch that goes through the log: attributes, and content of up to `PIECE_BYTES`."""
 _DAMAGED: Final = "in the backup, {}: try another backup"
 _NAME_TAKEN: Final = "a different file has this name"
 _WITHOUT_DATABASE: Final = "its database wasn't restored, and a SQLite database needs its own journal"
@@ -153,24 +156,25 @@ class Writer:
             run(refuse_locked(session, [step.entry.name for step in steps]))
 
     def _batches(self, entries: Iterable[Entry], fail: Callable[[Name, str], None]) -> Iterator[list[Entry]]:
-        """Group small files, with their content loaded. A large one goes alone and without content."""
+        """Group files, with their content loaded. A very large one goes alone and without content."""
         batch: list[Entry] = []
-        size_bytes = 0
+        size_bytes = logged_bytes = 0
         for entry in entries:
             file = entry.file
             if is_too_long(entry.name):
                 fail(entry.name, f"a path is limited to {PATH_BYTES_MAX:,} bytes: choose a shorter --into")
                 continue
-            own_bytes = file.size + attributes_bytes(file.attributes)
-            size_bytes += own_bytes
-            if batch and (len(batch) == _BATCH_FILES or size_bytes > SMALL_BYTES):
+            own_logged_bytes = attributes_bytes(file.attributes) + (file.size if file.size <= PIECE_BYTES else 0)
+            fits = size_bytes + file.size <= _BATCH_BYTES and logged_bytes + own_logged_bytes <= _LOGGED_BYTES
+            if batch and (len(batch) == _BATCH_FILES or file.size > HELD_BYTES or not fits):
                 yield batch
                 batch = []
-                size_bytes = own_bytes
-            if file.size > SMALL_BYTES:
+                size_bytes = logged_bytes = 0
+            if file.size > HELD_BYTES:
                 yield [entry._replace(file=file._replace(content=b""))]
-                size_bytes = 0
                 continue
+            size_bytes += file.size
+            logged_bytes += own_logged_bytes
             try:
                 batch.append(entry._replace(file=file._replace(content=b"".join(entry.pieces()))))
             except DamagedContent as error:
@@ -205,31 +209,35 @@ class Writer:
 
     def _equal(self, steps: Sequence[_Step]) -> set[Name]:
         """Return the files that have the backup's content. A stored checksum says only what was once written."""
+        small = [step for step in steps if step.entry.file.size <= SMALL_BYTES]
+        large = [step for step in steps if step.entry.file.size > SMALL_BYTES]
+        return self._equal_in_content(small) | {step.entry.name for step in large if self._has_checksum(step)}
+
+    def _equal_in_content(self, steps: Sequence[_Step]) -> set[Name]:
         try:
-            if len(steps) == 1:
-                entry, present = steps[0]
-                if present and entry.file.size > SMALL_BYTES:
-                    is_equal = self._checksum_in_cluster(entry.name, present) == entry.checksum
-                    return {entry.name} if is_equal else set()
             read = self._ask([ReadRange(entry.name, 0, entry.file.size + 1) for entry, _ in steps])
-        except (NoSuchFileError, GoneError):  # The large file has just been replaced.
-            return set()
         except NotAppliedError as error:
-            # In the middle of large content, a server can only report damage by closing the connection.
-            if error.reason is not Reason.CONTENT_DAMAGED and steps[0].entry.file.size <= SMALL_BYTES:
+            if error.reason is not Reason.CONTENT_DAMAGED:
                 raise
             if len(steps) == 1:
                 return set()
-            return {name for step in steps for name in self._equal([step])}  # Isolate the damaged file.
+            return {name for step in steps for name in self._equal_in_content([step])}  # Isolate the damaged file.
         return {
             entry.name
             for (entry, _), reply in zip(steps, read, strict=True)
             if reply and bytes_of(expect(Excerpt, reply).content) == entry.file.content
         }
 
-    def _checksum_in_cluster(self, name: Name, file: File) -> bytes:
-        with run(self._client.session.download(ReadRange(name, 0, file.size, file.version))) as download:
-            return checksum_of(iter(lambda: run(download.read()), b""))
+    def _has_checksum(self, step: _Step) -> bool:
+        entry, present = step
+        assert present is not None, "the step looks done"
+        try:
+            with run(self._client.session.download(ReadRange(entry.name, 0, present.size, present.version))) as reply:
+                return checksum_of(iter(lambda: run(reply.read()), b"")) == entry.checksum
+        except (NoSuchFileError, GoneError):  # The file has just been replaced.
+            return False
+        except NotAppliedError:  # In the middle of large content, a server can only report damage by disconnecting.
+            return False
 
     def _without_clashes(self, steps: Sequence[_Step], namesakes: Collection[Name]) -> list[_Step]:
         """Refuse new files that would make one name both a file and a folder, unless it was both in the backup."""
@@ -314,12 +322,12 @@ class Writer:
     def _write(self, step: _Step) -> None:
         entry = step.entry
         if self._is_dry_run:
-            if entry.file.size > SMALL_BYTES:
+            if entry.file.size > HELD_BYTES:
                 for _ in entry.pieces():  # Reading the content verifies it.
                     pass
             return
         run(refuse_locked(self._client.session, [entry.name]))  # This waits for a lock whose program has just ended.
-        if entry.file.size > SMALL_BYTES:
+        if entry.file.size > HELD_BYTES:
             self._stream(self._commands([step]), entry)
         else:
             self._commit([step])

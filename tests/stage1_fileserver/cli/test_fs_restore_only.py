@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.backup.partial.selection import SMALL_BYTES, Choice, ChosenFiles, Entry
+from fileserver.backup.partial.selection import HELD_BYTES, SMALL_BYTES, Choice, ChosenFiles, Entry
 from fileserver.backup.partial.writing import Writer
 from fileserver.backup.sources import opened
 from fileserver.cli.fs_commands.files.transfer_report import PrintedReport
@@ -27,7 +27,7 @@ from tests.support.clusters import noise
 from tests.support.programs import Run, invoke, one_line, program
 from tests.support.standalone import standalone_server
 
-LARGE = noise(0, 3 * SMALL_BYTES + 1)
+LARGE = noise(0, HELD_BYTES + 1)
 DOCS = {
     "docs/": (b"", {"mode": "040700"}),
     "docs/a": (b"red", {"colour": "red"}),
@@ -381,6 +381,28 @@ def test_a_full_quota_stops_the_restore_and_a_second_run_continues(fs: Run, only
     assert b"only 510 of 520 files" in done.stderr
     assert only("many/").stdout.endswith(b"10 restored, 510 unchanged\n")
     assert client.read("many/519").content == b"519"
+
+
+def test_large_files_that_share_a_transaction_fare_separately(fs: Run, client: Client, tmp_path: Path) -> None:
+    photos = {f"photos/{number}": noise(number, SMALL_BYTES + number) for number in range(6)}
+    for name, content in photos.items():
+        client.write(name, content)
+    assert fs("backup", "--into", tmp_path).returncode == 0
+    client.delete_all("photos/")
+    client.write("photos/1", photos["photos/1"])
+    client.write("photos/2", photos["photos/2"][::-1])
+    (tmp_path / "latest/files/photos/3").write_bytes(photos.pop("photos/3")[::-1])
+    only = partial(fs, "restore", tmp_path / "latest", "--only", "photos/")
+
+    fs("quota", "photos/", "--files", "4")
+    done = only()
+    fs("quota", "photos/", "--files", "6")
+    assert (done.returncode, b"photos/5: the quota" in done.stderr) == (5, True)
+    assert names_in(client) == ["photos/0", "photos/1", "photos/2", "photos/4"]
+
+    assert only().stdout.endswith(b"1 restored, 3 unchanged, 1 skipped, 1 failed\n")
+    assert only("--overwrite").stdout.endswith(b"1 restored, 4 unchanged, 1 failed\n")
+    assert files_of(client) == {name: (content, {}) for name, content in photos.items()}
 
 
 @pytest.mark.full
