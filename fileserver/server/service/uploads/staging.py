@@ -394,7 +394,8 @@ class Staging:
         self._blobs.append(BlobId(number, command.size, command.checksum))
         # The gateway reads large files from the disk by itself, so caching them would only take fresh memory.
         is_read_directly = self._is_relayed and step.piece.size > BLOB_BYTES_MAX
-        backend.keep(self._blobs[-1], step.blocks, caches=not is_read_directly)
+        is_restored = backend.store.unfinished_import is not None  # Nothing suggests that this will be read soon.
+        backend.keep(self._blobs[-1], step.blocks, caches=not (is_read_directly or is_restored))
         backend.replicate(tuple(self._blobs[-RECHECKED_BLOBS:]), partial(guarded, self, self._replicated, command.size))
 
     def _replicated(self, size_bytes: int, error: Error | None) -> None:
