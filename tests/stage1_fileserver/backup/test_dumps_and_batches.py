@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pickle
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 
 import pytest
+import trio
 
-from fileserver.backup.batches import Sender
+from fileserver.backup.batches import OVERLAPPING_FILES, Sender
 from fileserver.backup.dumps import Interrupted, dump_of
 from fileserver.cli.fs_commands.files.listing import pages_of
 from fileserver.client import (
@@ -24,7 +26,8 @@ from fileserver.client.session import run
 from fileserver.config import Address
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
-from fileserver.model.commands import Write
+from fileserver.model.commands import ImportFile, Write
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import MICROSECONDS, File
 from tests.support.backups.progress import Count
 from tests.support.scripted_server import Script, in_thread, scripted
@@ -33,9 +36,9 @@ CHANGES = [Write(name, b"x") for name in (b"a", b"b")]
 SENT = b"write a 1\r\nx\r\nwrite b 1\r\nx\r\n"
 
 
-def send(client: Client, changes: list[Write]) -> int:
+def send(client: Client, changes: list[Write] | list[ImportFile]) -> int:
     sender = Sender(client, Count())
-    sender.send_all([(each, 1) for each in changes], tuple)
+    sender.send_all([(each, len(each.content)) for each in changes], tuple)
     return sender.count
 
 
@@ -88,6 +91,55 @@ async def test_final_errors(reply: bytes, error: type[Exception], text: str) -> 
             await in_thread(partial(send, client, CHANGES))
     assert str(caught.value).startswith(text)
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
+
+
+class UploadServer(Script):
+    """Counts connections, and lets the client close them before it has read their replies."""
+
+    connections = 0
+
+    async def serve(self, stream: trio.SocketStream) -> None:
+        self.connections += 1
+        with suppress(trio.BrokenResourceError):
+            await super().serve(stream)
+
+
+def large_changes(count: int, size_bytes: int = PIECE_BYTES + 1) -> list[ImportFile]:
+    return [ImportFile(b"%02d" % number, bytes(size_bytes), 1) for number in range(count)]
+
+
+def names_in(script: Script) -> list[bytes]:
+    return sorted(request.split(b" ", 2)[1] for request in script.requests)
+
+
+@pytest.mark.parametrize(("size_bytes", "at_once"), [(PIECE_BYTES + 1, OVERLAPPING_FILES), (8 * PIECE_BYTES, 2)])
+async def test_a_limited_number_of_large_files_overlap(
+    monkeypatch: pytest.MonkeyPatch, size_bytes: int, at_once: int
+) -> None:
+    monkeypatch.setattr("fileserver.backup.batches.OVERLAPPING_BYTES", 16 * PIECE_BYTES)
+    changes = large_changes(at_once + 1, size_bytes)
+    server = UploadServer(*[b"OK 1\r\n"] * len(changes))
+    async with scripted(server) as servers:
+        with Client(servers, timeout_seconds=10) as client:
+            assert await in_thread(partial(send, client, changes)) == len(changes)
+    assert names_in(server) == [each.name for each in changes]
+    assert server.connections == at_once
+
+
+@pytest.mark.parametrize("failure", [None, b"ERR_INTERNAL outcome unknown: why\r\n", b"ERR_BUSY 0 why\r\n"])
+async def test_overlapping_files_are_sent_again(failure: bytes | None) -> None:
+    changes = large_changes(3)
+    failing, working = UploadServer(*[failure] * 6), UploadServer(*[b"OK 1\r\n"] * 6)
+    async with scripted(failing, working) as servers:
+        with Client(servers, timeout_seconds=10) as client:
+            assert await in_thread(partial(send, client, changes)) == 3
+    assert {*names_in(working)} == {each.name for each in changes}
+
+
+async def test_the_refusal_of_an_overlapping_file_names_it() -> None:
+    async with scripted(UploadServer(*[b"ERR_CMD_ERR too large\r\n"] * 3)) as servers:
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(BadRequestError, match=r"^00: too large"):
+            await in_thread(partial(send, client, large_changes(2)))
 
 
 def test_servers_that_are_down() -> None:
