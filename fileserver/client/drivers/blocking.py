@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
-from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.client.drivers.system import RECEIVE_BYTES, RECORD_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
 from raftnode.portable import SIGNALS_INTERRUPT_WAITS, connect_to_ip
@@ -85,16 +85,16 @@ class _Channel(SocketChannel):
         return self._socket.send(data)
 
     async def receive(self, seconds: float) -> bytes:
-        if self._unread:
-            data, self._unread = self._unread, b""
-            return data
+        if self._unread or self._failure:
+            return self._take_unread()
         if seconds != self._socket.gettimeout():
             self._socket.settimeout(_timeout(seconds))
         try:
-            return self._socket.recv(RECEIVE_BYTES)
+            data = self._socket.recv(RECEIVE_BYTES)
         except OSError as error:
             self._raise_refusal(error)
             raise
+        return self._collect_records(data) if len(data) == RECORD_BYTES else data
 
 
 class _Event:

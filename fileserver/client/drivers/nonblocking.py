@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 from fileserver.client.core.driver import Channel
 from fileserver.client.core.failures import NoConnectionError
 from fileserver.client.drivers.racing import race
-from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.client.drivers.system import RECEIVE_BYTES, RECORD_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.config import Address
 from raftnode.portable import socket_error, socket_for_ip
 
@@ -30,14 +30,14 @@ class NonBlockingChannel(SocketChannel, ABC):
         return await self.when_ready(partial(self._socket.send, data), seconds, is_sending=True)
 
     async def receive(self, seconds: float) -> bytes:
-        if self._unread:
-            data, self._unread = self._unread, b""
-            return data
+        if self._unread or self._failure:
+            return self._take_unread()
         try:
-            return await self.when_ready(partial(self._socket.recv, RECEIVE_BYTES), seconds)
+            data = await self.when_ready(partial(self._socket.recv, RECEIVE_BYTES), seconds)
         except OSError as error:
             self._raise_refusal(error)
             raise
+        return self._collect_records(data) if len(data) == RECORD_BYTES else data
 
     async def when_ready(self, operation: Callable[[], T], seconds: float, *, is_sending: bool = False) -> T:
         """Return the result of an operation on the socket, as soon as it doesn't block."""
