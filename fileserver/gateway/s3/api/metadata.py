@@ -55,6 +55,8 @@ _HEADER_BYTES_MAX: Final = 6144
 """For user metadata and content headers together. The rest of a file's attributes is for checksums and parts."""
 _TAGGED_BYTES_MAX: Final = ATTRIBUTES_BYTES_MAX - 512
 """For these and the tags together, which leaves room for the ETag and a checksum."""
+_OWNER_BYTES: Final = 64
+"""Room for the owner and the mode, which the store may add."""
 _is_stored: Final = re.compile(rf"{_USER}|(?:{'|'.join(CONTENT_HEADERS)})\Z").match
 _is_etag: Final = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?").fullmatch
 _is_checksum: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}(-[0-9]{1,5})?").fullmatch
@@ -169,14 +171,19 @@ def lasting_attributes(attributes: Attributes) -> dict[str, str]:
     }
 
 
-def fitting(*choices: Mapping[str, str]) -> Attributes:
-    """Return the first of some attributes that a file can have. Raises S3Error if all are too large."""
-    for choice in choices:
-        room = 0 if choice is choices[-1] else 64  # For the owner and the mode, which the store may add.
-        attributes = tuple(sorted(choice.items()))
-        if attributes_bytes(attributes) + room <= ATTRIBUTES_BYTES_MAX:
+def fitting(values: Mapping[str, str]) -> Attributes:
+    """Return as many of an object's attributes as a file can have. Raises S3Error if the essential ones don't fit.
+
+    Hundreds of parts may have too many checksums, or too many different sizes. Without sizes, the object is one part.
+    """
+    attributes = tuple(sorted(values.items()))
+    for dispensable in (PART_CHECKSUMS_PREFIX, PARTS_ATTRIBUTE):
+        if attributes_bytes(attributes) + _OWNER_BYTES <= ATTRIBUTES_BYTES_MAX:
             return attributes
-    raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
+        attributes = tuple((key, text) for key, text in attributes if not key.startswith(dispensable))
+    if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
+        raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
+    return attributes
 
 
 def etag_of(file: File) -> str:
@@ -190,6 +197,12 @@ def etag_of(file: File) -> str:
 def checksums_of(attributes: Attributes) -> dict[str, str]:
     """Return the checksums by algorithm, in lower case. One of the parts' checksums ends in a dash and their number."""
     return {_ALGORITHMS[key]: text for key, text in attributes if key in _ALGORITHMS and _is_checksum(text)}
+
+
+def has_full_checksum(attributes: Attributes, algorithm: str) -> bool:
+    """Return whether an object has a checksum of this algorithm that was computed from its whole content."""
+    checksums = checksums_of(attributes)
+    return algorithm in checksums and "-" not in checksums[algorithm]
 
 
 def checksum_type(checksums: Mapping[str, str]) -> str | None:

@@ -404,8 +404,7 @@ def _object_attributes(call: S3Call, upload: MultipartUpload, choices: Sequence[
         metadata.PART_CHECKSUMS_PREFIX + algorithm: ",".join(each.get(algorithm, "") for each in stored)
         for algorithm in metadata.checksums_of(tuple(values.items()))
     }
-    # Hundreds of checksums or different sizes don't fit. Without the sizes, the object is one part.
-    return metadata.fitting(values | sizes | part_checksums, values | sizes, values)
+    return metadata.fitting(values | sizes | part_checksums)
 
 
 def _chosen_part(upload: MultipartUpload, choice: _Choice) -> UploadedPart:

@@ -25,7 +25,6 @@ from fileserver.host.http.responses import http_date
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.commands import Check, CheckTags, Command, Copy, CopyVersion, Revert, Write
 from fileserver.model.files import (
-    ETAG_ATTRIBUTE,
     MICROSECONDS,
     Attributes,
     File,
@@ -41,8 +40,6 @@ _DIRECTIVE: Final = "x-amz-metadata-directive"
 TAGGING_DIRECTIVE: Final = "x-amz-tagging-directive"
 _WANTED: Final = "x-amz-object-attributes"
 _LISTED_PARTS_MAX: Final = 1000
-_HASHED_BYTES_MAX: Final = 5 << 30
-"""Amazon's limit for a copy. A larger one keeps the ETag of its source, since clients wouldn't wait for the MD5."""
 
 
 async def put_object(call: S3Call) -> Response:
@@ -104,13 +101,8 @@ async def copy_object(call: S3Call) -> Response:
         values = dict(
             with_tags(metadata.tags_of(file.attributes) if new_tags is None else new_tags, (*values.items(),))
         )
-        stored = metadata.checksums_of(file.attributes)
-        has_parts = "-" in values.get(ETAG_ATTRIBUTE, "")  # As at Amazon, the copy is in one piece even then.
-        lacks_checksum = algorithm is not None and algorithm not in stored
-        must_rehash_parts = has_parts and (algorithm is not None or file.size <= _HASHED_BYTES_MAX)
-        if lacks_checksum or must_rehash_parts:
-            wanted = algorithm or min(stored, default=None)
-            digests = await digests_of(call, source.name, file.version, 0, file.size, wanted)
+        if algorithm is not None and not metadata.has_full_checksum(file.attributes, algorithm):
+            digests = await digests_of(call, source.name, file.version, 0, file.size, algorithm)
             values = metadata.without_digests(values) | metadata.digest_attributes(*digests)
         attributes = metadata.fitting(values)
         keeps_all = new_tags is None and attributes == file.attributes

@@ -367,7 +367,7 @@ def test_copies(bucket):
 
 
 @pytest.mark.parametrize("content", [b"", b"hello"])
-def test_a_copy_is_in_one_piece(bucket, content):
+def test_a_copy_is_in_one_piece_if_it_needs_a_new_checksum(bucket, content):
     upload = {
         "Key": "parts",
         "UploadId": bucket.create_multipart_upload(Key="parts", ChecksumAlgorithm="CRC32")["UploadId"],
@@ -383,7 +383,7 @@ def test_a_copy_is_in_one_piece(bucket, content):
     assert composite.endswith("-1")
     assert described("parts")[1:] == ({"ChecksumCRC32": composite[:-2], "ChecksumType": "COMPOSITE"}, True)
     whole = {"ChecksumCRC32": part["ChecksumCRC32"], "ChecksumType": "FULL_OBJECT"}
-    bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/parts")
+    bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/parts", ChecksumAlgorithm="CRC32")
     assert described("copy") == (part["ETag"], whole, False)
 
 
