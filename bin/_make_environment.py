@@ -9,6 +9,8 @@ library. Afterwards it replaces itself with the module, if one is named. The env
 * ``quintet-place`` and ``quintet-<kind>.lock``, by which ``bin/_bootstrap`` recognises a complete environment. They are
   written last, so the next run repairs an environment that was interrupted halfway.
 
+The checkout's source is compiled too, since later commands may be unable to write bytecode.
+
 The environment is ``.venv``. If that belongs to somebody else, it stays untouched, and ``.venv-quintet`` is used.
 
 A lock on ``.venv.lock`` makes simultaneous first runs wait for the first one, which does the work for all. If it
@@ -50,6 +52,7 @@ from typing import IO, Any
 
 ROOT = Path(__file__).resolve().parent.parent
 LOCK_FILES = {"runtime": ROOT / "requirements.lock", "dev": ROOT / "requirements-dev.lock"}
+PACKAGES = ("fileserver", "raftnode", "statemachine")
 
 OLDEST = [3, 11]
 NAMES = (
@@ -213,6 +216,7 @@ def make(environment: Environment, kind: str) -> None:
         # If pip is killed, it later mistakes half-installed packages for complete ones. So the next run starts afresh.
         environment.place.unlink(missing_ok=True)
         install(environment, LOCK_FILES[kind], python)
+        compile_checkout(environment)
     except BootstrapError:
         if is_new:
             with suppress(OSError):
@@ -269,6 +273,17 @@ def install(environment: Environment, lock_file: Path, python: Python) -> None:
     outside = python.executable if python.has_pip else str(environment.python.resolve())
     pip = [target, "-m", "pip"] if inside else [outside, "-m", "pip", "--python", target]
     check([*pip, *arguments])
+
+
+def compile_checkout(environment: Environment) -> None:
+    """Compile the source to bytecode, as pip does for the dependencies.
+
+    Otherwise each command compiles its modules again if PYTHONDONTWRITEBYTECODE is set, or if its user can't write to
+    the checkout. Failures are ignored, because the programs also run without bytecode.
+    """
+    command = [str(environment.python), "-P", "-m", "compileall", *(str(ROOT / name) for name in PACKAGES)]
+    with started(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        process.wait()
 
 
 def check(command: list[str]) -> None:

@@ -139,6 +139,26 @@ def is_ready(root: Path) -> bool:
 
 
 @pytest.mark.slow
+def test_the_source_is_compiled_wherever_that_is_possible(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
+    monkeypatch.delenv("PYTHONPYCACHEPREFIX", raising=False)
+    shutil.copytree(ROOT / "bin", tmp_path / "bin", ignore=BYTECODE)
+    (tmp_path / "requirements.lock").write_text("# nothing\n")
+    sources = {"fileserver/broken.py": "def", "raftnode/unwritable.py": "", "statemachine/roles/good.py": ""}
+    for name, text in sources.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text)
+    (tmp_path / "raftnode" / "__pycache__").touch()  # Unlike a read-only directory, this also stops root.
+
+    _, last = made(tmp_path).splitlines()
+
+    assert last.startswith("quintet: the dependencies are installed")
+    assert is_ready(tmp_path)
+    compiled = [path for package in _make_environment.PACKAGES for path in (tmp_path / package).rglob("*.pyc")]
+    assert [path.name.partition(".")[0] for path in compiled] == ["good"]
+
+
+@pytest.mark.slow
 def test_a_changed_lock_file_is_noticed(small: Path) -> None:
     with (small / "requirements.lock").open("a") as lock:
         lock.write("# changed\n")
