@@ -27,6 +27,7 @@ BATCH_BYTES: Final = 1024 * 1024
 OVERLAPPING_FILES: Final = 8
 OVERLAPPING_BYTES: Final = 16 << 20
 """For all files that overlap. A larger file goes alone."""
+_SPARE_CONNECTION_SECONDS: Final = 1.0
 
 _Command: TypeAlias = ImportFile | ImportVersion
 Change: TypeAlias = tuple[_Command, int]
@@ -45,6 +46,7 @@ class Sender:
         """The overlapping files, oldest first."""
         self._uploads: Final = deque[Upload]()
         """Their uploads, in the same order."""
+        self._uploads_max = OVERLAPPING_FILES
 
     def send_all(self, changes: Iterable[Change], pieces: Callable[[], Iterable[bytes]]) -> None:
         """Send changes of any number. Raises ClientError.
@@ -80,16 +82,29 @@ class Sender:
 
     def _overlap(self, command: _Command, size_bytes: int) -> None:
         """Send a file without waiting for its reply."""
-        while len(self._uploads) == OVERLAPPING_FILES or self._unconfirmed_bytes + size_bytes > OVERLAPPING_BYTES:
-            self._confirm_oldest()
-        with naming(command.name.decode()):
-            upload = run(self._session.upload((replace(command, content=b""),), size_bytes))
+        upload = self._begin_upload(command, size_bytes)
         self._unconfirmed.append(command)
         self._uploads.append(upload)
         with self._resending_after_failure():
             for piece in loaded_pieces(command.content):
                 run(upload.send(piece))
             run(upload.send_commit())
+
+    def _begin_upload(self, command: _Command, size_bytes: int) -> Upload:
+        """Begin an upload once there is room for it. If no further connection is available, overlap fewer files."""
+        while True:
+            while len(self._uploads) >= self._uploads_max or self._unconfirmed_bytes + size_bytes > OVERLAPPING_BYTES:
+                self._confirm_oldest()
+            # Servers can limit the connections per address, so a long wait could be for our own uploads to end.
+            seconds = _SPARE_CONNECTION_SECONDS if self._uploads else None
+            try:
+                with naming(command.name.decode()):
+                    empty = replace(command, content=b"")
+                    return run(self._session.upload((empty,), size_bytes, timeout_seconds=seconds))
+            except (NotAppliedError, OutcomeUnknownError):
+                if not self._uploads:
+                    raise
+                self._uploads_max = len(self._uploads)
 
     @property
     def _unconfirmed_bytes(self) -> int:

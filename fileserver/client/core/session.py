@@ -222,6 +222,7 @@ class Session:
         with_trailer: bool = False,
         author: Author | None = None,
         kind: Callable[..., Upload] = Upload,
+        timeout_seconds: float | None = None,
     ) -> Upload:
         """Begin a change whose content is sent in pieces, on a connection of its own. Close the result.
 
@@ -233,6 +234,7 @@ class Session:
             with_trailer: whether `Upload.commit` may add attributes.
             author: the author of the change, unless the session has a `name`.
             kind: creates the result, which may be of a subclass.
+            timeout_seconds: how long to try to begin, if less than the session's timeout.
         """
         is_transaction = with_trailer or len(commands) > 1 or size_bytes is None
         call = Call(Proposal(tuple(commands), author=author, is_transaction=is_transaction))
@@ -246,7 +248,7 @@ class Session:
             await upload.begin()
             return upload
 
-        return await self.open(call, begin)
+        return await self.open(call, begin, timeout_seconds)
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request. Subclasses queue it, to send it together with others."""

@@ -117,6 +117,7 @@ async def test_a_limited_number_of_large_files_overlap(
     monkeypatch: pytest.MonkeyPatch, size_bytes: int, at_once: int
 ) -> None:
     monkeypatch.setattr("fileserver.backup.batches.OVERLAPPING_BYTES", 16 * PIECE_BYTES)
+    monkeypatch.setattr("fileserver.backup.batches._SPARE_CONNECTION_SECONDS", 60)  # The machine may be busy.
     changes = large_changes(at_once + 1, size_bytes)
     server = UploadServer(*[b"OK 1\r\n"] * len(changes))
     async with scripted(server) as servers:
