@@ -159,15 +159,14 @@ def without_digests(attributes: Mapping[str, str]) -> dict[str, str]:
 
 
 def lasting_attributes(attributes: Attributes) -> dict[str, str]:
-    """Return the attributes that stay when an object's metadata is replaced. The parts' checksums might not fit.
+    """Return the attributes that stay when an object's metadata is replaced.
 
     The mode stays, because a private file would otherwise be downloaded as one that everybody can read.
     """
-    dropped = (_RCLONE_MD5_ATTRIBUTE, PART_CHECKSUMS_PREFIX)
     return {
         key: text
         for key, text in attributes
-        if key == MODE_ATTRIBUTE or (key.startswith(CHECKSUM_PREFIX) and not key.startswith(dropped))
+        if key == MODE_ATTRIBUTE or (key.startswith(CHECKSUM_PREFIX) and key != _RCLONE_MD5_ATTRIBUTE)
     }
 
 

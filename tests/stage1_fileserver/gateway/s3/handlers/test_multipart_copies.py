@@ -75,7 +75,9 @@ def test_replacing_the_metadata_in_place_keeps_the_etag_and_the_parts(bucket):
     """This is how rclone sets a modification time."""
     source = upload(bucket, Metadata={"mtime": "1", "md5chksum": "A" * 22 + "=="})
     replacement = {"mtime": "2", "md5chksum": "A" * 22 + "=="}
+    before = described(bucket, "source")
     copy(bucket, "source", MetadataDirective="REPLACE", Metadata=replacement)
+    assert described(bucket, "source") == before
     last = bucket.get_object(Key="source", PartNumber=2, ChecksumMode="ENABLED")
     assert (last["ETag"], last["Metadata"], last["Body"].read()) == (source["ETag"], replacement, b"end")
 
