@@ -44,7 +44,8 @@ GAPS = (
         "self.deadlines is a SortedList of (deadline_us, version, name). Its bisect_left takes a tuple, and (t,) sorts "
         "before every entry with the deadline t."),
     Gap(1, TABLE, "FileTable.expire",
-        "Take the first names from self.deadlines. self.get looks a file up, and self.remove_all removes files."),
+        "Read the first names from self.deadlines, and look their files up with self.get. self.remove_all takes pairs "
+        "of a name and a file, and also removes their deadlines."),
 
     Gap(2, FOLLOWER, "Following.timeout",
         "Do nothing before raft.election_timer.deadline_us; the time is raft.now_us. Then call raft.become_candidate, "

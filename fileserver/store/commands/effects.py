@@ -37,6 +37,7 @@ class Effect:
     """The store's version afterwards."""
     name: Name
     old: File | None
+    """Exactly what the table holds when the effect is applied. A deletion takes this out of the totals."""
     new: File | None
     old_layout: Layout | None = None
     new_layout: Layout | None = None

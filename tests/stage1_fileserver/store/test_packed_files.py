@@ -64,6 +64,7 @@ def random_changes(rng, names, version):
             [written, sealing(name), do.copy(name, other)],
             [do.cas(name, 0, content), do.cas(other, 0, content)],
             [do.delete(name)],
+            [do.together(rng.choice((written, do.touch(name, 900), *large)), do.delete(name))],
             [do.rename(name, other)],
             [do.touch(name, rng.choice((0, 3, 900)))],
             large,

@@ -38,7 +38,7 @@ T = TypeVar("T")
 Order: TypeAlias = Callable[[Name], bytes] | None
 """`path_of` for the order of paths, or None for that of names."""
 Run: TypeAlias = tuple[Sequence[bytes], Sequence[Name], Iterator[EntryFields]]
-"""Consecutive entries, after the keys that they are sorted by and their names."""
+"""The sort keys, names and entries of consecutive files."""
 
 
 class ListedPage(NamedTuple):
@@ -191,7 +191,9 @@ class PageList:
         data, removed = self.pages[number]
         names = open_page(data).names
         for name in unwanted:
-            removed |= 1 << bisect_left(names, name)
+            place = bisect_left(names, name)
+            assert names[place] == name, "the entry is on this page"
+            removed |= 1 << place
         listed = ListedPage(data, removed)
         self.pages[number] = listed
         self.counts[number] -= len(unwanted)
