@@ -48,7 +48,7 @@ class GracePeriod:
         return bool(self._missing) and not self.is_over
 
     def note_loaded(self, paths: Container[str]) -> None:
-        """Take the files of a mirror that has started over."""
+        """Stop waiting for the announcements that a reloaded mirror contains."""
         self._missing.difference_update([name for name in self._missing if path_of(name).decode() in paths])
 
     async def note(self, changes: Sequence[Change]) -> None:
