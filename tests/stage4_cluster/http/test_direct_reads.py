@@ -49,6 +49,13 @@ async def test_whole_files_and_ranges_bypass_the_server(make_cluster: MakeCluste
             assert get(cluster, api, Range=f"bytes={first}-{last}").read() == CONTENT[first : last + 1]
 
 
+async def test_the_server_reads_no_part_of_a_large_range(make_cluster: MakeCluster) -> None:
+    cluster = await with_file(make_cluster)
+    before = (await scrape(cluster, 1)).value("quintet_content_read_bytes_total")
+    assert get(cluster, S3, Range=f"bytes={2 * MIB}-{3 * MIB - 1}").read() == CONTENT[2 * MIB : 3 * MIB]
+    assert (await scrape(cluster, 1)).value("quintet_content_read_bytes_total") == before
+
+
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["", "deleted meanwhile"])
 async def test_damage_is_never_served_and_gets_repaired(make_cluster: MakeCluster, *, is_deleted: bool) -> None:
     """Without a history, only the open download can still name a deleted file."""

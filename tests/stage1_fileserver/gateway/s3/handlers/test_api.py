@@ -102,10 +102,11 @@ def test_ranges(bucket):
     bucket.put("k", content)
     parts = {"0-0": slice(1), "5-": slice(5, None), "-7": slice(-7, None), "-9999999": slice(None)}
     parts |= {"7-600000": slice(7, 600_001), "1999999-3000000": slice(-1, None), "-900000": slice(-900_000, None)}
+    parts |= {"7-1500000": slice(7, 1_500_001), "1999999-9000000": slice(-1, None)}
     for text, part in (parts | dict.fromkeys(("9-1", "0-1,3-4", "x"), slice(None))).items():
         assert bucket.get("k", Range=f"bytes={text}") == content[part], text
     assert bucket.head_object(Key="k", Range="bytes=2-4")["ContentRange"] == "bytes 2-4/2000000"
-    for text in ("2000000-", "-0", f"{10**25}-"):
+    for text in ("2000000-", "2000000-9000000", "-0", f"{10**25}-"):
         assert error_of(bucket.get, "k", Range=f"bytes={text}") == "InvalidRange"
 
 
