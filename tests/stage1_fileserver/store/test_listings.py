@@ -49,6 +49,14 @@ def test_a_listing_frees_the_old_files_that_it_has_passed() -> None:
     assert view.saved_bytes == 0
 
 
+def test_folders_that_change_during_a_listing_are_shown_as_they_were() -> None:
+    store = new_store()
+    run(store, write(b"a/1"), write(b"c/1"), write(b"d/1"))
+    view = store.table.view_by_path((b"",), b"")
+    run(store, write(b"b/1"), delete(b"c/1"))
+    assert view.next_entries(9, b"") == [(b"a/", FOLDER), (b"c/", FOLDER), (b"d/", FOLDER)]
+
+
 def calls_to_list(store: Store, prefix: bytes) -> int:
     calls = []
     previous = sys.getprofile()

@@ -13,6 +13,7 @@ from fileserver.store.content.blob_table import BlobTable
 from fileserver.store.formats.snapshot_chunks import CURRENT_LINEAGES, BadSnapshot
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.files.packed.page_list import PageList
+from fileserver.store.tables.files.packed.pages import OpenPage
 from tests.support.store import commands as do
 from tests.support.store.commands import run, write
 from tests.support.store.packing import EAGER, NEVER, filled, load, remaining, sealing, store_with
@@ -45,6 +46,16 @@ def test_a_batch_pauses_between_lookups(proposals):
             assert lookups.call_count <= 3 * store.meter.slice_files
     assert [*results] == run(plain, *proposals)
     assert remaining(store.view()) == remaining(plain.view())
+
+
+def test_a_listing_of_folders_decodes_only_its_first_file():
+    folders = [name + b"/" for name in NAMES]
+    store = store_with(EAGER)
+    run(store, *(write(folder + b"file") for folder in folders))
+    with counting(OpenPage, "entries_at") as reads:
+        entries = store.table.view_by_path((b"",), b"").next_entries(len(folders), b"")
+    assert [name for name, _ in entries] == folders
+    assert reads.call_count == 1
 
 
 def test_a_snapshot_is_unaffected_by_a_long_run_of_writes():

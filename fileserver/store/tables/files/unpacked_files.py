@@ -41,9 +41,13 @@ class UnpackedFiles:
         """Iterate over the names and files in a range of names."""
         return self._with_files(self.names_between(start, end))
 
+    def names_by_path(self, start: bytes, end: bytes) -> Iterator[Name]:
+        """Iterate over the names in a range of paths."""
+        return self.by_path.between(start, end)
+
     def items_by_path(self, start: bytes, end: bytes) -> Iterator[tuple[Name, File]]:
         """Iterate over the names and files in a range of paths."""
-        return self._with_files(self.by_path.between(start, end))
+        return self._with_files(self.names_by_path(start, end))
 
     def _with_files(self, wanted: Iterable[Name]) -> Iterator[tuple[Name, File]]:
         """Look up files without a line of Python for each."""

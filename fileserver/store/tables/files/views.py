@@ -210,7 +210,7 @@ class PathView(StoreView):
                 folder = name[: slash + 1]
                 entry = folder, FOLDER
                 self._next_path = path_of(folder)[:-1] + _AFTER_SLASH
-                files = self._files()  # Seek past the files in the folder.
+                files = self._after_folder(prefix)
             else:
                 self._next_path = path_of(name) + b"\0"
             entries.append(entry)
@@ -243,6 +243,14 @@ class PathView(StoreView):
 
     def _is_to_come(self, name: bytes) -> bool:
         return path_of(name) >= self._next_path
+
+    def _after_folder(self, prefix: bytes) -> Iterator[tuple[bytes, File]]:
+        """Seek past a folder. If another one follows, return only its first name, since its files aren't needed."""
+        if not self._saved:  # Otherwise the table's names may differ from the view's.
+            name = next(self._records.names_by_path(self._next_path, AFTER_ALL_PATHS), b"")
+            if name.startswith(self._prefixes) and name.find(b"/", len(prefix)) >= 0:
+                return iter([(name, FOLDER)])
+        return self._files()
 
     def _files(self) -> Iterator[tuple[bytes, File]]:
         """Return the files that are still to come. The table must not change meanwhile."""
