@@ -198,6 +198,16 @@ def test_a_partial_restore_looks_up_each_file_once(server, client, tmp_path) -> 
     assert len(client.list("again/")) == 200
 
 
+def test_a_partial_restore_stops_looking_up_new_files(server, client, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("fileserver.backup.partial.writing._BATCH_FILES", 20)
+    fill(client, "lost", 200)
+    backup = str(tmp_path / "backup")
+    run_fs(server, "backup", backup)
+    reads = growth(server, READS, lambda: run_fs(server, "restore", backup, "--only", "lost/", "--into", "found/"))
+    assert reads <= 60
+    assert len(client.list("found/")) == 200
+
+
 def test_a_partial_restore_commits_large_files_together(server, client, tmp_path) -> None:
     for number in range(12):
         client.write(f"photos/{number}", bytes(1_100_000))

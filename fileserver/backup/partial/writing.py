@@ -31,7 +31,7 @@ from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.databases import find_databases
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
-from fileserver.client.selection.nearby import list_nearby
+from fileserver.client.selection.nearby import Nearby, list_nearby
 from fileserver.client.session import Reply, expect, run
 from fileserver.client.transfer.report import Report
 from fileserver.model.answers import Details, Excerpt
@@ -140,9 +140,14 @@ class Writer:
         self._report.expect(selection.files, selection.size_bytes)
         for name, why in selection.lost.items():
             self._fail(name, why)
+        expects_new = False
         for batch in self._batches(selection, self._fail):
-            steps = self._without_clashes(self._steps(batch), selection.namesakes)
-            self._write_all(steps)
+            # New files need a listing anyway, to find clashes. If that comes first, it also saves their lookups.
+            nearby = self._list_nearby([entry.name for entry in batch]) if expects_new else None
+            steps = self._steps(batch, nearby)
+            # A listing omits what the user may not read, and a dry run has no write that would reveal the denial.
+            expects_new = not self._is_dry_run and sum(not step.present for step in steps) == len(batch)
+            self._write_all(self._without_clashes(steps, selection.namesakes, nearby))
             self._report.advance(len(batch), sum(entry.file.size for entry in batch))
 
     def _refuse_locked(self, selection: ChosenFiles) -> None:
@@ -182,17 +187,21 @@ class Writer:
         if batch:
             yield batch
 
-    def _differing(self, batch: Sequence[Entry]) -> list[_Step]:
+    def _list_nearby(self, names: Collection[Name]) -> Nearby:
+        return run(list_nearby(self._client.session, names))
+
+    def _differing(self, batch: Sequence[Entry], nearby: Nearby | None = None) -> list[_Step]:
         """Look at the cluster's files, and return a step for each that is missing or different."""
-        replies = self._ask([Info(entry.name) for entry in batch])
-        found = [expect(Details, reply).file if reply else None for reply in replies]
-        steps = [*map(_Step, batch, found)]
+        names = [entry.name for entry in batch if not (nearby and nearby.lacks(entry.name))]
+        replies = zip(names, self._ask([*map(Info, names)]), strict=True)
+        found = {name: expect(Details, reply).file for name, reply in replies if reply}
+        steps = [_Step(entry, found.get(entry.name)) for entry in batch]
         equal = self._equal([step for step in steps if step.looks_done])
         return [step for step in steps if step.entry.name not in equal]
 
-    def _steps(self, batch: Sequence[Entry]) -> list[_Step]:
+    def _steps(self, batch: Sequence[Entry], nearby: Nearby | None) -> list[_Step]:
         """Return what has to be written, and report the other files."""
-        differing = self._differing(batch)
+        differing = self._differing(batch, nearby)
         needed = []
         for _ in range(len(batch) - len(differing)):
             self._report.unchanged()
@@ -239,11 +248,12 @@ class Writer:
         except NotAppliedError:  # In the middle of large content, a server can only report damage by disconnecting.
             return False
 
-    def _without_clashes(self, steps: Sequence[_Step], namesakes: Collection[Name]) -> list[_Step]:
+    def _without_clashes(
+        self, steps: Sequence[_Step], namesakes: Collection[Name], nearby: Nearby | None
+    ) -> list[_Step]:
         """Refuse new files that would make one name both a file and a folder, unless it was both in the backup."""
         new = [step.entry.name for step in steps if not step.present]
-        session = self._client.session
-        found = run(find_obstacles(session, new, run(list_nearby(session, new))))
+        found = run(find_obstacles(self._client.session, new, nearby or self._list_nearby(new)))
         obstacles = {it for it in found if it.rstrip(b"/") not in namesakes}
         if not obstacles:
             return list(steps)

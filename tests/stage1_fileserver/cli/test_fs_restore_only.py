@@ -341,6 +341,15 @@ def test_a_name_becomes_both_a_file_and_a_folder_only_if_it_was(only: Run, clien
     assert names_in(client) == ["both", "both/x", "docs/a.old", "docs/a/inner", "sub", "two", "two/x"]
 
 
+def test_present_files_are_noticed_after_many_new_ones(fs: Run, backups: Path, client: Client) -> None:
+    client.write("many/505", b"505")
+    client.write("many/510", b"mine")
+    client.write("many/515/inner", b"")
+    done = fs("restore", backups / "latest", "--only", "many/")
+    assert done.stdout.endswith(b"517 restored, 1 unchanged, 1 skipped, 1 failed\n")
+    assert client.read("many/510").content == b"mine"
+
+
 def test_a_path_that_would_be_too_long_fails_alone(only: Run, client: Client) -> None:
     done = only("docs/a*", "--into", "x" * 1024)
     assert (done.returncode, b"shorter --into" in done.stderr, names_in(client)) == (5, True, ["x" * 1024])
