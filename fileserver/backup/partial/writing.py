@@ -37,7 +37,7 @@ from fileserver.client.transfer.report import Report
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
-from fileserver.model.content.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of, content_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
 from fileserver.model.locks.lock_marks import is_lock, without_mark
@@ -181,7 +181,7 @@ class Writer:
             size_bytes += file.size
             logged_bytes += own_logged_bytes
             try:
-                batch.append(entry._replace(file=file._replace(content=b"".join(entry.pieces()))))
+                batch.append(entry._replace(file=file._replace(content=content_of([*entry.pieces()]))))
             except DamagedContent as error:
                 fail(entry.name, _DAMAGED.format(error))
         if batch:
@@ -234,7 +234,7 @@ class Writer:
         return {
             entry.name
             for (entry, _), reply in zip(steps, read, strict=True)
-            if reply and bytes_of(expect(Excerpt, reply).content) == entry.file.content
+            if reply and bytes_of(expect(Excerpt, reply).content) == bytes_of(entry.file.content)
         }
 
     def _has_checksum(self, step: _Step) -> bool:
