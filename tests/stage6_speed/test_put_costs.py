@@ -118,3 +118,13 @@ def test_a_server_caches_no_upload_that_the_gateway_reads_from_disk() -> None:
         client.write("b/by the line protocol", content)
         assert client.status()["content"]["cached_bytes"] == MIB + len(content)
         assert client.read("b/large").content == content
+
+
+def test_a_server_caches_only_the_first_large_file_of_a_transaction() -> None:
+    files = {f"photos/{number}": noise(number, MIB) for number in range(3)}
+    with cluster(1) as servers, Client(servers.servers) as client:
+        with client.transaction() as transaction:
+            for name, content in files.items():
+                transaction.write(name, content)
+        assert client.status()["content"]["cached_bytes"] == MIB
+        assert {name: client.read(name).content for name in files} == files

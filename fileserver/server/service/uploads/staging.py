@@ -162,6 +162,8 @@ class Staging:
     _over_quota: RefuseOverQuota | None = attrs.field(default=None, init=False)
     """Takes the place of the proposal in the log."""
     _blobs: list[BlobId] = attrs.field(factory=list, init=False)
+    _first_target: bytes = attrs.field(default=b"", init=False)
+    """The file of the first blob."""
     _reserved: tuple[bytes, int] | None = attrs.field(default=None, init=False)
     """The name and size that were last checked against the reservations of other stagings."""
 
@@ -394,8 +396,10 @@ class Staging:
         self._blobs.append(BlobId(number, command.size, command.checksum))
         # The gateway reads large files from the disk by itself, so caching them would only take fresh memory.
         is_read_directly = self._is_relayed and step.piece.size > BLOB_BYTES_MAX
-        is_restored = backend.store.unfinished_import is not None  # Nothing suggests that this will be read soon.
-        backend.keep(self._blobs[-1], step.blocks, caches=not (is_read_directly or is_restored))
+        # Nothing suggests that a restore, or the many large files of one transaction, will be read soon.
+        self._first_target = self._first_target or command.target
+        is_bulk = backend.store.unfinished_import is not None or command.target != self._first_target
+        backend.keep(self._blobs[-1], step.blocks, caches=not (is_read_directly or is_bulk))
         backend.replicate(tuple(self._blobs[-RECHECKED_BLOBS:]), partial(guarded, self, self._replicated, command.size))
 
     def _replicated(self, size_bytes: int, error: Error | None) -> None:
