@@ -17,7 +17,7 @@ from fileserver.model import files
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, date_of
-from fileserver.model.keeping.kept import FATE_FIELDS, NO_FATE, Fate, KeepRule, Unknown, Version, VersionKind
+from fileserver.model.keeping.kept import NO_FATE, Fate, KeepRule, Unknown, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.values import frozen, mutable
 
@@ -296,7 +296,7 @@ _UnfinishedFileInfo: Final = _unfinished(FileInfo)
 _UnfinishedChange: Final = _unfinished(Change)
 
 
-def listed(name: bytes, file: files.File) -> ListedFile:
+def listed(name: bytes, file: files.StoredFile) -> ListedFile:
     """Return the result for a file in a plain listing."""
     version, deadline_us, size, _, _, _, _ = file
     result = _UnfinishedListedFile()
@@ -321,7 +321,7 @@ def with_content(name: bytes, file: files.File, content: bytes) -> NamedFile:
     return result  # type: ignore[no-any-return]
 
 
-def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
+def described(name: bytes, file: files.StoredFile, fate: Fate = NO_FATE) -> FileInfo:
     """Return the result for a file or folder in a reply with details. Listings run this for each file."""
     version, deadline_us, size, _, attributes, modified_us, origin = file
     info = _UnfinishedFileInfo()
@@ -331,19 +331,16 @@ def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
     info.expires_in_seconds = deadline_us // MICROSECONDS
     info.modified = _shared_date(modified_us)
     info.attributes = dict(attributes) if attributes else {}
-    info.identity = file.identity if origin else version
-    for field, value in _fields_of(fate):
-        setattr(info, field, value)
+    info.identity = files.as_file(file).identity if origin else version
+    info.protected_until = fate.protected_until  # A loop over `FATE_FIELDS` would take as long as all the rest.
+    info.protected_while_current = fate.protected_while_current
+    info.legal_hold = fate.legal_hold
+    info.lifecycle_deletes_at = fate.lifecycle_deletes_at
     info.__class__ = FileInfo
     return info  # type: ignore[no-any-return]
 
 
-@lru_cache(maxsize=64)
-def _fields_of(fate: Fate) -> list[tuple[str, Any]]:
-    return [(field.name, getattr(fate, field.name)) for field in FATE_FIELDS]
-
-
-def described_files(named: Iterable[tuple[bytes, files.File]], fates: Mapping[bytes, Fate]) -> Iterator[FileInfo]:
+def described_files(named: Iterable[tuple[bytes, files.StoredFile]], fates: Mapping[bytes, Fate]) -> Iterator[FileInfo]:
     """Return the results for the files and folders of a listing with details."""
     if not fates:
         return starmap(described, named)

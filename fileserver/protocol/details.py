@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import lru_cache
 from json.encoder import encode_basestring as _quoted
@@ -22,6 +22,7 @@ from fileserver.model.files import (
     File,
     Name,
     PackedOrigin,
+    StoredFile,
     as_file,
 )
 from fileserver.model.keeping.kept import (
@@ -208,7 +209,8 @@ def parse_entry(line: bytes) -> Details:
     """Return what `encode_entry` was given, without content and for the clock 0. Raises ValueError."""
     try:
         values = _decode_json(line.decode())
-        return Details(*_entry_in(values), 0, fate_in(values))
+        name, stored = _entry_in(values)
+        return Details(name, as_file(stored), 0, fate_in(values))
     except _MALFORMED as error:
         raise ValueError(f"not the description of a file: {error}") from error
 
@@ -238,27 +240,64 @@ def _objects_in(lines: bytes) -> list[Any]:
     return values
 
 
+class ParsedFiles(Sequence[tuple[Name, File]]):
+    """The files of a parsed page. Each becomes a `File` only once the sequence is read.
+
+    The garbage collector ignores plain tuples, but would search every `File` several times while a long reply arrives.
+    """
+
+    __slots__ = ("_files", "stored")
+
+    def __init__(self, stored: Sequence[tuple[Name, StoredFile]]) -> None:
+        self.stored = stored
+        """The same files, for callers that only unpack them."""
+        self._files: list[tuple[Name, File]] | None = None
+
+    def __len__(self) -> int:
+        return len(self.stored)
+
+    def __iter__(self) -> Iterator[tuple[Name, File]]:
+        return iter(self._converted())
+
+    def __getitem__(self, index: Any) -> Any:
+        return self._converted()[index]
+
+    def __eq__(self, other: object) -> bool:
+        return self._converted() == other
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __repr__(self) -> str:
+        return repr(self._converted())
+
+    def _converted(self) -> list[tuple[Name, File]]:
+        if self._files is None:
+            self._files = [(name, as_file(stored)) for name, stored in self.stored]
+            self.stored = self._files  # This frees the plain tuples.
+        return self._files
+
+
 def parse_entries(lines: bytes) -> FilePage:
     """Return what `encode_entries` was given, from lines without the last line end. Raises ValueError."""
     try:
         entries = _objects_in(lines)
         files = [*map(_entry_in, entries)]
         if max(map(len, entries)) <= _PLAIN_KEYS:
-            return FilePage(files, 0)
+            return FilePage(ParsedFiles(files), 0)
         fates = zip(files, map(fate_in, entries), strict=True)
-        return FilePage(files, 0, {name: fate for (name, _), fate in fates if fate is not NO_FATE})
+        return FilePage(ParsedFiles(files), 0, {name: fate for (name, _), fate in fates if fate is not NO_FATE})
     except _MALFORMED as error:
         raise ValueError(f"not the description of a file: {error}") from error
 
 
-def _entry_in(values: Any) -> tuple[Name, File]:
+def _entry_in(values: Any) -> tuple[Name, StoredFile]:
     name = values["name"].encode()
     if values.get("folder"):
         return name, FOLDER
     modified = values["modified"]
     expires_in = values["expires_in"]
     attributes = values["attributes"]
-    stored = (
+    return name, (
         int(values["version"]),
         int(expires_in) * MICROSECONDS if expires_in else 0,
         int(values["size"]),
@@ -267,7 +306,6 @@ def _entry_in(values: Any) -> tuple[Name, File]:
         _microseconds(modified) if modified else 0,
         _origin_in(values) if len(values) > _PLAIN_KEYS else (),
     )
-    return name, as_file(stored)
 
 
 def encode_version(version: Version, clock_us: int) -> bytes:
@@ -334,7 +372,8 @@ def parse_versions(lines: bytes) -> VersionPage:
 
 
 def _version_in(values: Any) -> Version:
-    name, file = _entry_in(values)
+    name, stored = _entry_in(values)
+    file = as_file(stored)
     if not file.version:
         return Version(name, VersionKind.FOLDER, file, 0)
     is_latest = bool(values.get("latest"))

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import gc
 import json
 
 import pytest
 
-from fileserver.model.answers import VersionPage
+from fileserver.model.answers import FilePage, VersionPage
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Proposal, Write
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, date_of, is_changed_since
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    DATE_US_MAX,
+    FOLDER,
+    VERSION_MAX,
+    File,
+    date_of,
+    is_changed_since,
+)
 from fileserver.model.keeping.kept import (
     FOREVER,
     UNPROTECTED,
@@ -22,10 +31,13 @@ from fileserver.model.keeping.kept import (
 from fileserver.model.queries import Read
 from fileserver.protocol.details import (
     JSON_BYTES_MAX,
+    ParsedFiles,
+    encode_entries,
     encode_entry,
     encode_version,
     encode_versions,
     format_date,
+    parse_entries,
     parse_entry,
     parse_version,
     parse_versions,
@@ -155,3 +167,21 @@ def test_an_age_of_zero_is_not_taken_for_an_unknown_age() -> None:
 def test_a_deletion_says_that_it_was_a_rename() -> None:
     version = Version(b"a", VersionKind.TOMBSTONE, File(3, 0, 0, b""), 3, is_moved=True)
     assert parse_version(encode_version(version, 0)) == version
+
+
+def test_the_files_of_a_parsed_page_act_like_a_list() -> None:
+    files = [(b"a", File(3, 0, 5, b"", (("k", "v"),), 7)), (b"b/", FOLDER), (b"c", File(4, 0, 0, b""))]
+    parsed = parse_entries(encode_entries(FilePage(files, 0)).rstrip()).files
+    assert len(parsed) == 3
+    assert [file.size for _, file in parsed] == [5, 0, 0]
+    assert (parsed, parsed[-1], parsed[1:]) == (files, files[-1], files[1:])
+    assert parsed != files[1:]
+    assert repr(parsed) == repr(files)
+
+
+def test_the_garbage_collector_ignores_parsed_files() -> None:
+    parsed = parse_entries(encode_entry(b"a", File(3, 0, 5, b""), 0)).files
+    assert isinstance(parsed, ParsedFiles)
+    gc.collect()
+    gc.collect()  # Each collection may untrack only one level of nested tuples.
+    assert not any(map(gc.is_tracked, parsed.stored))
