@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Iterable
 from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
 import click
 
 from fileserver.cli.terminal import is_terminal
-from fileserver.model.files import MICROSECONDS, File, Name
+from fileserver.model.files import MICROSECONDS, Name, StoredFile, as_file
 from fileserver.model.keeping.kept import Fate
 from fileserver.model.names import path_of, text_of
 from fileserver.protocol.details import encode_date, encode_whole_fate
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
+_PERCENT: Final = ord("%")
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, default=text_of).encode
 
 
@@ -24,29 +26,47 @@ def print_json(**values: Any) -> None:
     print_object(_to_json(values))
 
 
-def print_file_json(name: Name, file: File, fate: Fate, **more: Any) -> None:
-    """Print a file or folder as the line protocol's ``dir`` describes it, but with all fields of its fate.
+def print_file_json(name: Name, file: StoredFile, fate: Fate, **more: Any) -> None:
+    """Print `file_json`, with more members at its end."""
+    line = file_json(name, file, fate)
+    if more:
+        line = f"{line[:-1]}, {_to_json(more)[1:]}"
+    print_object(line)
+
+
+def file_json(name: Name, file: StoredFile, fate: Fate) -> str:
+    """Return a file or folder as the line protocol's ``dir`` describes it, but with all fields of its fate.
 
     This runs for each file of a listing, and building a dictionary to encode would take three times as long.
     """
     version, deadline_us, size, _, attributes, modified_us, origin = file
-    members = f'"name": {_quoted(name.decode())}, "path": {_quoted(path_of(name).decode())}'
-    if version:
-        identity = f'"identity": {file.identity}, ' if origin and file.identity != version else ""
-        members += (
-            f', "version": {version}, "size": {size}, "expires_in": {deadline_us // MICROSECONDS or "null"}, '
-            f'"modified": {encode_date(modified_us)}, {identity}{encode_whole_fate(fate)}, '
-            f'"attributes": {_to_json(dict(attributes)) if attributes else "{}"}'
-        )
-    else:
-        members += ', "folder": true'
-    if more:
-        members += f", {_to_json(more)[1:-1]}"
-    print_object(f"{{{members}}}")
+    quoted_name = _quoted(name.decode())
+    quoted_path = _quoted(path_of(name).decode()) if _PERCENT in name else quoted_name
+    if not version:
+        return f'{{"name": {quoted_name}, "path": {quoted_path}, "folder": true}}'
+    identity = as_file(file).identity if origin else version
+    optional = f'"identity": {identity}, ' if identity != version else ""
+    return (
+        f'{{"name": {quoted_name}, "path": {quoted_path}, "version": {version}, "size": {size}, '
+        f'"expires_in": {deadline_us // MICROSECONDS or "null"}, "modified": {encode_date(modified_us)}, '
+        f'{optional}{encode_whole_fate(fate)}, "attributes": {_to_json(dict(attributes)) if attributes else "{}"}}}'
+    )
 
 
 def print_object(line: str) -> None:
     """Print an object that is already encoded."""
+    sys.stdout.buffer.write(f"{_safe_to_print(line)}\n".encode())
+
+
+def print_objects(lines: Iterable[str]) -> None:
+    """Print many encoded objects at once."""
+    if is_terminal(sys.stdout):  # Other streams take any line, so none has to be searched.
+        lines = map(_safe_to_print, lines)
+    sys.stdout.buffer.write("\n".join([*lines, ""]).encode())
+
+
+def _safe_to_print(line: str) -> str:
+    """Return an object without characters that a terminal would obey, if standard output is one."""
     if not line.isprintable() and is_terminal(sys.stdout):
-        line = json.dumps(json.loads(line))
-    sys.stdout.buffer.write(f"{line}\n".encode())
+        return json.dumps(json.loads(line))
+    return line

@@ -34,10 +34,10 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import short_size
 from fileserver.client import Client, DeniedError, GoneError, NoSuchFileError
 from fileserver.client.history.past import check_known, is_folder_name, list_known, locate
-from fileserver.client.session import pages_in, run
+from fileserver.client.session import pages_in, run, stored_files_on
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import Details, FilePage
-from fileserver.model.files import FOLDER, MICROSECONDS, File, Name
+from fileserver.model.files import FOLDER, MICROSECONDS, File, Name, as_file
 from fileserver.model.keeping.kept import Fate
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
@@ -170,20 +170,28 @@ def _list_deleted(client: Client, names: Sequence[bytes], show: Callable[[_Listi
 def _print_entries(listing: _Listing, *, is_long: bool, is_short: bool, as_json: bool, shows_modes: bool) -> None:
     prefix, entries, fates = listing
     if as_json:
-        print_as_json(entries, fates)
+        for start in range(0, len(entries), _LINES_AT_ONCE):
+            print_as_json(entries[start : start + _LINES_AT_ONCE], fates)
         return
-    lines = [shown(name.removeprefix(prefix).decode()) for name, _ in entries]
+    lines = [name.removeprefix(prefix).decode() for name, _ in entries]
+    if is_terminal(sys.stdout):  # Programs get the names unchanged.
+        lines = [*map(shown, lines)]
     if is_long:
         format_size = short_size if is_short else str
-        sizes = [format_size(file.size) if file.version else "-" for _, file in entries]
-        dates = [_local_seconds(it.modified_us // MICROSECONDS) if it.modified_us > 0 else "-" for _, it in entries]
+        sizes = [format_size(size) if version else "-" for _, (version, _, size, _, _, _, _) in entries]
+        dates = [_date_column(modified_us) for _, (_, _, _, _, _, modified_us, _) in entries]
         width = max(map(len, sizes), default=0)
-        rows = zip(sizes, dates, lines, strict=True)
-        lines = [f"{size.rjust(width)}  {date.ljust(19)}  {line}" for size, date, line in rows]
+        lines = [f"{size.rjust(width)}  {date}  {line}" for size, date, line in zip(sizes, dates, lines, strict=True)]
     if shows_modes:
-        lines = [f"{_mode(file):<10}  {line}" for (_, file), line in zip(entries, lines, strict=True)]
+        lines = [f"{_mode(as_file(file)):<10}  {line}" for (_, file), line in zip(entries, lines, strict=True)]
     for start in range(0, len(lines), _LINES_AT_ONCE):
         print_line(*lines[start : start + _LINES_AT_ONCE])
+
+
+@lru_cache(maxsize=256)  # The files of one transaction share their date.
+def _date_column(date_us: int) -> str:
+    date = _local_seconds(date_us // MICROSECONDS) if date_us > 0 else "-"
+    return date.ljust(19)
 
 
 @lru_cache(maxsize=256)
@@ -216,7 +224,7 @@ def _one_file(details: Details) -> _Listing:
 
 
 def _below(prefix: bytes, pages: Sequence[FilePage], *, recursive: bool) -> _Listing:
-    entries = [each for page in pages for each in page.files if each[0] != prefix]  # The marker is the folder itself.
+    entries = [each for each in stored_files_on(pages) if each[0] != prefix]  # The marker is the folder itself.
     fates = {name: fate for page in pages for name, fate in page.fates.items()}
     return _Listing(prefix, _with_folders(prefix, entries) if recursive else entries, fates)
 
@@ -231,7 +239,8 @@ def _with_folders(prefix: bytes, files: Sequence[Entry]) -> list[Entry]:
             for relative in folders_above(name[len(prefix) :]):
                 if (folder := prefix + relative) not in folders:  # A folder's own file is the first one in it.
                     folders.add(folder)
-                    entries.append((folder, FOLDER._replace(attributes=file.attributes) if name == folder else FOLDER))
+                    own = FOLDER._replace(attributes=as_file(file).attributes) if name == folder else FOLDER
+                    entries.append((folder, own))
         if name not in folders:
             entries.append(entry)
     return entries
@@ -239,7 +248,8 @@ def _with_folders(prefix: bytes, files: Sequence[Entry]) -> list[Entry]:
 
 def _with_attributes(client: Client, entry: Entry, at: int | None) -> Entry:
     """Give a folder the attributes of its own file, which the listing of its parent lacks."""
-    name, file = entry
+    name, stored = entry
+    file = as_file(stored)
     if not file.version:
         with suppress(NoSuchFileError, DeniedError, GoneError):
             return name, file._replace(attributes=look_up(client, name, at).file.attributes)
