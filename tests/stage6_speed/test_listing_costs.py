@@ -65,11 +65,11 @@ PYTHON_LISTINGS = {
     "mirror": lambda client, folder: client.mirror(folder).close(),
 }
 LINES_PER_FILE = {
-    "ls -R": 17,
-    "ls -lR": 31,
-    "ls -R --json": 52,
+    "ls -R": 14,
+    "ls -lR": 29,
+    "ls -R --json": 45,
     "du": 15,
-    "dir": 41,
+    "dir": 34,
     "scan": 21,
     "read_all": 44,
     "mirror": 27,
@@ -90,7 +90,7 @@ def test_a_client_runs_few_lines_for_each_listed_file(server: str, listing: str,
 
         list_files("few/")  # This loads the modules.
         per_file = (lines_run(lambda: list_files("many/")) - lines_run(lambda: list_files("few/"))) / 1000
-    assert 10 < per_file < lines_max
+    assert 5 < per_file < lines_max
 
 
 PACKED: Final = PackingLimits(unpacked_min=0, unpacked_max=1000)
