@@ -204,10 +204,9 @@ def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], answers.StreamItem]
             raise malformed(rest)
         if line_end:
             try:
-                page = page_of(lines)
+                yield page_of(lines)
             except ValueError as error:
                 raise MalformedReplyError(f"the {line.split()[0].decode().lower()} has a malformed line") from error
-            yield page
         elif not piece:
             yield None
     yield from _content(buffer, 0)

@@ -125,8 +125,14 @@ class Download(Loan):
     async def pages(self, kind: type[T]) -> AsyncIterator[T]:
         """Yield the current item and those that follow, which must be of this type, up to the end of the reply."""
         while not isinstance(self.item, End):
-            yield expect(kind, self.item)
+            yield expect(kind, self._pop_item())
             await self.receive()
+
+    def _pop_item(self) -> Item:
+        """Return the current item and forget it, so that its reader can free it before waiting for anything."""
+        item = self.item
+        del self.item
+        return item
 
     async def send(self, request: Request) -> None:
         """Send a request during a watch or after `Locations`. `receive` returns its reply, among any events."""

@@ -157,8 +157,10 @@ def list_response(
         yield f'{{"{key}": ['.encode()
         separator = ""
         async for page in pages:
-            if items := take(page):
-                yield (separator + ",\n".join(items)).encode()
+            text = ",\n".join(take(page))
+            del page  # Hundreds of responses can wait at once, and their pages would fragment the heap for good.
+            if text:
+                yield (separator + text).encode()
                 separator = ",\n"
         piece = b"]"
         for more in end():
