@@ -243,7 +243,7 @@ def _objects_in(lines: bytes) -> list[Any]:
 class ParsedFiles(Sequence[tuple[Name, File]]):
     """The files of a parsed page. Each becomes a `File` only once the sequence is read.
 
-    The garbage collector ignores plain tuples, but would search every `File` several times while a long reply arrives.
+    The garbage collector ignores plain tuples, but would traverse every `File` repeatedly while a long reply arrives.
     """
 
     __slots__ = ("_files", "stored")

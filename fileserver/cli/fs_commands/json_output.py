@@ -60,7 +60,7 @@ def print_object(line: str) -> None:
 
 def print_objects(lines: Iterable[str]) -> None:
     """Print many encoded objects at once."""
-    if is_terminal(sys.stdout):  # Other streams take any line, so none has to be searched.
+    if is_terminal(sys.stdout):  # Only terminals need escaping.
         lines = map(_safe_to_print, lines)
     sys.stdout.buffer.write("\n".join([*lines, ""]).encode())
 

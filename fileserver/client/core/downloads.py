@@ -73,7 +73,7 @@ class Download(Loan):
     """A reply that is read at the caller's pace, in constant memory. Its methods raise ClientError.
 
     The reply is a series of items (:mod:`fileserver.protocol.reply_parser`). `item` is the current one, `read` returns
-    its content, and `receive` moves on to the next.
+    its content, and `receive` moves on to the next. While `pages` yields, there is no current item.
     """
 
     item: Item

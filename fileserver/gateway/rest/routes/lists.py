@@ -158,7 +158,7 @@ def list_response(
         separator = ""
         async for page in pages:
             text = ",\n".join(take(page))
-            del page  # Hundreds of responses can wait at once, and their pages would fragment the heap for good.
+            del page  # Hundreds of responses can wait at once, and their pages would permanently fragment the heap.
             if text:
                 yield (separator + text).encode()
                 separator = ",\n"

@@ -163,7 +163,7 @@ class Staging:
     """Takes the place of the proposal in the log."""
     _blobs: list[BlobId] = attrs.field(factory=list, init=False)
     _first_target: bytes = attrs.field(default=b"", init=False)
-    """The file of the first blob."""
+    """The name of the file that the first blob belongs to."""
     _reserved: tuple[bytes, int] | None = attrs.field(default=None, init=False)
     """The name and size that were last checked against the reservations of other stagings."""
 
