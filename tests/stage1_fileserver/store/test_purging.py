@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.commands import DeleteVersion, NoteErased, Purge, SetRule
+from fileserver.model.commands import DeleteVersion, NoteErased, Patch, Purge, SetRule
 from fileserver.model.content.blobs import Blob, BlobId, Extent
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState
 from fileserver.store.commands.compaction import WINDOW_BYTES, window_with
@@ -15,6 +16,7 @@ from fileserver.store.store import Store
 from fileserver.store.tables.purges import DEFERRED_US
 from tests.stage6_speed.counting import lines_run
 from tests.support.store.commands import new_store, propose, restored, run, write
+from tests.support.store.packing import sealing
 
 WRITES = 1200
 PURGE = propose(Purge(b"a"))
@@ -106,3 +108,16 @@ def test_purging_a_prefix_hides_empty_versions_and_spares_other_files() -> None:
     run(store, propose(Purge(b"a", is_prefix=True)))
     assert store.is_purged(b"a", 2)
     assert [store.history.content(version) for version in (1, 3, 4)] == [b"other", None, b"new"]
+
+
+def test_a_purge_marks_the_blob_that_a_patch_has_overwritten_in_part_and_a_snapshot_keeps_the_mark() -> None:
+    store = new_store()
+    run(store, write(b"a", b"secret" * PIECE_BYTES), sealing(b"a"))
+    run(store, propose(Patch(b"a", content=b"public", offset=6, size_max=1 << 26)))
+    partly_used = {*store.table.layouts[b"a"].partly_used}
+    assert partly_used
+    assert not store.sealer.table.purged
+    run(store, PURGE)
+    store.advance(1)
+    assert store.sealer.table.purged == partly_used
+    assert restored(store.snapshot()).sealer.table.purged == partly_used
