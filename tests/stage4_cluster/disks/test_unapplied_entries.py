@@ -22,7 +22,8 @@ async def test_the_server_restarts_by_itself_and_catches_up(make_cluster: MakeCl
     await cluster.stop(1, 2, 3)
     cluster.launch(1)  # Without a leader, the server applies nothing.
     await eventually("the server has read its log", lambda: cluster.status(1))
-    harm(cluster.segments(1)[0])
+    # The oldest segment is tiny, and after several elections mostly holds votes, which nobody reads again.
+    harm(next(each for each in cluster.segments(1) if noise(0, 40_000) in each.read_bytes()))
     await cluster.start(2, 3)
     await cluster.same_everywhere()
     await expect_balance(cluster, 1, version)
