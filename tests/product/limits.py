@@ -113,6 +113,9 @@ def _follow_clocks(file: Path) -> None:
     time.time_ns = lambda: real_time_ns() + offsets[0] * 10**9
     time.clock_gettime = lambda clock: real_clock(clock) + offsets[1]
     time.clock_gettime_ns = lambda clock: real_clock_ns(clock) + offsets[1] * 10**9
+    # A server records the use of a secret in the background. If days passed while that entry was on its way, its date
+    # would look like that of a slow clock, and lifecycle rules would rightly wait longer.
+    patch("fileserver.store.tables.users.UserTable.is_new_use", return_value=False).start()
 
 
 if __name__ == "__main__":
