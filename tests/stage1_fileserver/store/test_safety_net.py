@@ -1,5 +1,8 @@
 """What the safety net keeps, what it skips, and how it yields."""
 
+import sys
+
+import attrs
 import cbor2
 import pytest
 
@@ -114,6 +117,14 @@ def test_a_file_whose_creation_is_forgotten_is_left_alone(store, monkeypatch):
     monkeypatch.setattr(creations, "_FORGOTTEN_AT_ONCE", 1)
     at(store, 0, *(c.by(Author(name), c.write(name)) for name in (b"a", b"b", b"c")))
     assert verdicts(store, 1) == {b"a": (UNKNOWN, 0), b"b": (READY, 0), b"c": (READY, 0)}
+
+
+def test_a_new_file_takes_at_most_35_more_bytes(store):
+    for start in range(0, 3000, 100):  # Two authors take turns, so each file needs a run of its own.
+        at(store, 0, *(c.by(Author(b"user%d" % (it % 2)), c.write(b"%04d" % it)) for it in range(start, start + 100)))
+    runs = store.net.rows.creations
+    assert (store.net.rows.rows, len(runs.authors), len({*map(id, runs.authors)})) == (0, 3000, 2)
+    assert sum(map(sys.getsizeof, attrs.astuple(runs, recurse=False))) <= 35 * 3000
 
 
 def test_three_replacements_a_minute_are_always_kept(store):
