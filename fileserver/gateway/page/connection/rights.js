@@ -10,8 +10,8 @@ const AGAIN_MS = 30_000;
 /** This bounds how long a tab shows what its user has lost access to. */
 const SIGNED_IN_AGAIN_MS = 3000;
 const RETRY_MS = 1000;
-const UNKNOWN = { read: [], write: [], is_admin: false };
-const LOCKED_OUT = { read: [], write: [], is_admin: false, is_signed_out: true };
+const UNKNOWN = { read: [], write: [], admin: [], is_admin: false };
+const LOCKED_OUT = { read: [], write: [], admin: [], is_admin: false, is_signed_out: true };
 
 export class Rights extends EventTarget {
   /** Settled once the first answer has come, or has failed to. */
@@ -91,9 +91,9 @@ export class Rights extends EventTarget {
     return this.mayMove(path) && this.mayAddTo(parentOf(path));
   }
 
-  /** The prefixes of which the user is an admin. During an upgrade, a server may only name the writable ones. */
+  /** The prefixes of which the user is an admin. */
   get administered() {
-    return this.#known.admin ?? this.#known.write;
+    return this.#known.admin;
   }
 
   /** The folders that the user's permissions to write name. They needn't exist yet. */
@@ -126,13 +126,12 @@ export class Rights extends EventTarget {
     return this.ready;
   }
 
-  #takeIn(answer) {
-    if (answer.is_signed_out && this.#login.hasUser) {
+  #takeIn(rights) {
+    if (rights.is_signed_out && this.#login.hasUser) {
       this.#login.check(this.#servers).catch(() => {}); // The next answer leads here again.
       return;
     }
     const before = this.#known;
-    const rights = { ...answer, read: answer.read ?? before.read }; // During an upgrade, other servers may omit it.
     if (JSON.stringify(rights) === JSON.stringify(before)) return;
     this.#known = rights;
     this.dispatchEvent(new Event("change"));

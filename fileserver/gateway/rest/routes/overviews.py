@@ -41,8 +41,7 @@ _match_size_and_count: Final = re.compile(rb"(\d{1,19})x(\d{1,19})").fullmatch
 async def rights(_request: Request, upstream: Upstream) -> Response:
     """Answer ``GET /rights``."""
     found: Mapping[str, Any] = (await upstream.ask(queries.GetRights(), Status)).values
-    levels = found.keys() & {"read", "write", "admin"}  # During an upgrade, the answer may lack "admin".
-    paths = {level: [shown_path(each.encode()) for each in found[level]] for level in sorted(levels)}
+    paths = {level: [shown_path(each.encode()) for each in found[level]] for level in ("read", "write", "admin")}
     others = {key: each for key, each in found.items() if key != "user"}  # /session has that.
     return json_response(others | paths, "no-store")
 
