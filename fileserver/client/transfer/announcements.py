@@ -5,8 +5,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.errors import BadRequestError, GoneError
-from fileserver.client.history.log import read_log
 from fileserver.client.selection.paths import is_directory, parent_of
 from fileserver.client.transfer.transfer import RemoteTree, Transfer
 from fileserver.model.names import name_of
@@ -48,10 +46,8 @@ class Announcements:
         extra = transfer.local_files().files.keys() - remote.paths - self._previous
         kept = {path for path in extra if not is_directory(path) and transfer.root_of(path) in roots}
         for root in {*map(transfer.root_of, kept)}:
-            with suppress(GoneError, BadRequestError):
-                changes = await read_log(transfer.client.session, name_of(transfer.roots[root]))
-                deleted = {change.name for change in changes if change.what in ("delete", "expire")}
-                kept = {path for path in kept if name_of(transfer.remote_path(path)) not in deleted}
+            deleted = await transfer.client.ends_under(transfer.roots[root])
+            kept = {path for path in kept if name_of(transfer.remote_path(path)) not in deleted}
         for path in sorted(kept - self._reported):
             shown = path.decode(errors="backslashreplace")
             transfer.report.warn(

@@ -131,14 +131,15 @@ class Remote(Operations):
 
     async def were_deleted(self, prefix: bytes, versions: Mapping[Name, int]) -> bool:
         """Return whether the history shows the end of each of these files, after its version."""
-        ends = await self._ends_under(prefix)
+        ends = await self.ends_under(prefix)
         return all(ends.get(name, 0) > version for name, version in versions.items())
 
     async def has_had_files(self, folder: bytes) -> bool:
         """Return whether the history shows the end of any file in a folder."""
-        return bool(await self._ends_under(folder))
+        return bool(await self.ends_under(folder))
 
-    async def _ends_under(self, prefix: bytes) -> dict[Name, int]:
+    async def ends_under(self, prefix: bytes) -> dict[Name, int]:
+        """Return the version of each file's last delete or expiry, as far as the history shows them."""
         try:
             changes = await read_log(self.session, name_of(prefix))
         except (GoneError, BadRequestError):
