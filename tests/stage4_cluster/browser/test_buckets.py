@@ -171,6 +171,16 @@ def test_renaming_a_folder_names_the_settings_that_stay_behind(page, client):
     assert client.read("archive/monday").text == "good"
 
 
+def test_a_folder_is_renamed_although_the_question_about_its_settings_is_denied(page, client):
+    client.write("drafts/monday", "good")
+    page.route("**/left-behind?*", lambda route: route.fulfill(status=403, json={}))
+    page.goto("/#/files/drafts/")
+    choose(page, "Rename")
+    page.keyboard.type("letters\n")
+    expect(page.get_by_text("Renamed drafts to letters")).to_be_visible()
+    assert client.read("letters/monday").text == "good"
+
+
 def leave_only_settings(s3, client, bucket):
     s3.create_bucket(Bucket=bucket)
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}

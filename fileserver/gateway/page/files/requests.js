@@ -271,7 +271,7 @@ export class Files {
     // The move itself reports a missing permission.
     const options = { as: "json", accept: [401, 403] };
     const { ok, body } = await this.#servers.request(`left-behind${queryOf({ from, to })}`, options);
-    return ok ? body : { settings: [], is_complete: false };
+    return ok ? body : { settings: [], added: [], is_complete: false };
   }
 
   /**
