@@ -70,10 +70,9 @@ async function confirmLimits(kept, folder, limits, { rule, own }) {
   // Even a first rule can remove versions: those that an outer rule kept before it was turned off.
   const count = await kept.countRemovals(folder, limits);
   if (!count && (!looser || own?.kept_versions === 0)) return null;
-  const removed = count === null ? "those beyond the new limits" : plural(count, "kept version");
   const before = looser ? `were kept ${describeLimits(looser)}, and ` : "";
   const change = `Versions ${before}will be kept ${describeLimits(limits)}.`;
-  const effect = `${change} Saving removes ${removed} at once. This can't be undone.`;
+  const effect = `${change} Saving removes ${plural(count, "kept version")} at once. This can't be undone.`;
   return confirmDanger("Remove versions for good?", "Save and remove", [effect]);
 }
 
