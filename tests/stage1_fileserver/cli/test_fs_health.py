@@ -19,6 +19,7 @@ from fileserver.client.operating.verdict import Verdict, judge, majority_digest
 from fileserver.config import Address
 from fileserver.local_cluster import registry
 from fileserver.local_cluster.registry import USUAL_SERVERS
+from fileserver.model.health.problems import with_problems
 from fileserver.model.health.status import MemberStatus, ServerStatus
 from tests.support.programs import invoke, one_line
 
@@ -42,7 +43,7 @@ def verdict(
     servers = [member | {"id": each, "client": f"host:{each}"} | (members or {}).get(each, {}) for each in ids]
     usual = {"cluster": "c", "cluster_id": "1", "leader": 1, "term": 5, "applied_index": 90, "servers": servers}
     statuses = [
-        it if isinstance(it, str) else ServerStatus.parse(usual | {"id": each} | it)
+        it if isinstance(it, str) else with_problems(ServerStatus.parse(usual | {"id": each} | it))
         for each, it in enumerate(differences, 1)
     ]
     rows = [Row(Address("host", each), it, each, cause=CAUSES.get(str(it))) for each, it in enumerate(statuses, 1)]
@@ -148,7 +149,8 @@ def test_the_cluster_that_recover_has_left_must_not_serve(
     def row(server_id: int, ids: Collection[int], leader: int | None) -> Row:
         servers = [{"id": each, "client": f"host:{each}", "voter": True, "alive": True} for each in ids]
         status = {"id": server_id, "cluster": "c", "cluster_id": str(server_id), "leader": leader, "servers": servers}
-        return Row(Address("host", server_id), ServerStatus(**status, term=5, applied_index=90), server_id, is_named)
+        reported = with_problems(ServerStatus(**status, term=5, applied_index=90))
+        return Row(Address("host", server_id), reported, server_id, is_named)
 
     obstacles = judge([row(1, [1], 1), row(2, old_ids, leader)], 90).obstacles
     assert [each.startswith("host:2 serves another cluster") for each in obstacles] == [True] * is_rival
@@ -161,7 +163,7 @@ def test_another_cluster_at_the_address_of_a_member_is_not_judged_instead(
     def status(server_id: int, ids: Collection[int], leader: int | None) -> ServerStatus:
         servers = [{"id": each, "client": f"127.0.0.1:{each}", "voter": True, "alive": True} for each in ids]
         own = {"id": server_id, "cluster": "c", "cluster_id": str(server_id), "leader": leader, "servers": servers}
-        return ServerStatus(**own, term=5, applied_index=90, commit_index=90)
+        return with_problems(ServerStatus(**own, term=5, applied_index=90, commit_index=90))
 
     statuses = {1: status(1, [1], 1), 2: status(2, [1, 2], None)}
 

@@ -17,6 +17,7 @@ from fileserver.client.operating import survey
 from fileserver.client.operating.members import Members
 from fileserver.client.operating.survey import Row, find_members
 from fileserver.config import Address
+from fileserver.model.health.problems import with_problems
 from fileserver.model.health.status import COLUMNS, ServerStatus
 from tests.support.programs import on_terminal
 
@@ -30,7 +31,8 @@ def at(*ports: int, host: str = "127.0.0.1") -> tuple[Address, ...]:
 def status(server_id: int, servers: tuple[Address, ...], **others: Any) -> ServerStatus:
     """Return the status of a server; the ids of the servers are 1, 2 and so on."""
     told = [{"id": number, "client": str(address)} for number, address in enumerate(servers, 1)]
-    return ServerStatus.parse({"id": server_id, "role": "follower", "leader": 2, "servers": told, **others})
+    facts = {"id": server_id, "role": "follower", "leader": 2, "servers": told, **others}
+    return with_problems(ServerStatus.parse(facts))
 
 
 def answering(monkeypatch: pytest.MonkeyPatch, statuses: Mapping[Address, ServerStatus]) -> list[Address]:

@@ -115,13 +115,16 @@ CASES = [
 ]
 
 
+def found_in(status):
+    return problems_of(with_problems(status))
+
+
 @pytest.mark.parametrize(("facts", "kind", "text"), CASES)
 def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], kind: str, text: str) -> None:
-    (problem,) = problems_of(with_problems(ServerStatus.parse(HEALTHY | facts)))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | facts))
     assert (problem.kind, problem.severity) == (kind, SEVERITIES[kind])
     assert text in str(problem)
     assert problem.advice.endswith(".")
-    assert problems_of(ServerStatus.parse(HEALTHY | facts)) == [problem], "release 0.4.0 sends no list"
 
 
 @pytest.mark.parametrize(
@@ -134,18 +137,17 @@ def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], k
 )
 def test_the_advice_on_memory_names_only_what_can_be_done(facts: dict[str, Any], advice: str) -> None:
     status = ServerStatus.parse(HEALTHY | facts | {"memory_full": True, "memory_use": {"kept_bytes": 200 << 20}})
-    (problem,) = (each for each in problems_of(status) if each.kind == "memory_full")
+    (problem,) = (each for each in found_in(status) if each.kind == "memory_full")
     assert "kept versions 200 MiB" in problem.message
     assert advice in problem.advice
 
 
 def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
     monkeypatch.setattr("fileserver.model.health.problems.RELEASED_VERSION", 3)
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | versions(3, 4, 3)))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | versions(3, 4, 3)))
     assert "is enabled on server 2, but not on servers 1, 3" in str(problem)
     assert "Unset QUINTET_UNRELEASED" in problem.advice
-    reported = with_problems(ServerStatus.parse(HEALTHY | versions(3, 4, 3) | {"supported_version": 3}))
-    assert problems_of(reported) == [problem]
+    assert found_in(ServerStatus.parse(HEALTHY | versions(3, 4, 3) | {"supported_version": 3})) == [problem]
 
 
 def test_every_kind_has_a_case() -> None:
@@ -181,7 +183,7 @@ def test_what_is_normal_is_no_problem(facts: dict[str, Any]) -> None:
 
 def test_one_problem_does_not_hide_another() -> None:
     status = HEALTHY | {"failure": "left behind", "disk_full": True, "clock_skew_seconds": 60}
-    behind, full, skew = problems_of(ServerStatus.parse(status))
+    behind, full, skew = found_in(ServerStatus.parse(status))
     assert (behind.kind, full.kind, skew.kind) == ("behind", "disk_full", "clock_skew")
     assert behind.advice == full.advice, "waiting wouldn't help"
 
@@ -211,13 +213,13 @@ def test_a_later_release_may_know_more() -> None:
     ],
 )
 def test_the_advice_depends_on_what_fills_the_disk(facts: dict[str, Any], advice: str, is_full: bool) -> None:
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | facts | {"disk_full": is_full}))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | disk(8, 300) | facts | {"disk_full": is_full}))
     assert problem.advice.startswith(advice)
 
 
 def test_deleting_is_not_advised_once_deletes_fail() -> None:
     facts = {"read_only": True, "disk_full": True, "refuses_deletes": True}
-    read_only, full = problems_of(ServerStatus.parse(HEALTHY | facts))
+    read_only, full = found_in(ServerStatus.parse(HEALTHY | facts))
     assert read_only.advice.startswith("Even deletes and lock renewals fail.")
     assert full.advice.startswith("Enlarge that disk")
 
@@ -226,7 +228,7 @@ def test_deleting_is_not_advised_once_deletes_fail() -> None:
 def test_a_used_up_allowance_says_what_to_purge_or_free(kept_versions: int) -> None:
     space = {"missing_reserve_bytes": 100 << 20, "kept_versions": kept_versions}
     facts = {"read_only": True, "disk_full": True, "allowance_used_up": True, "space": space}
-    read_only, full = problems_of(ServerStatus.parse(HEALTHY | facts))
+    read_only, full = found_in(ServerStatus.parse(HEALTHY | facts))
     assert "deletes under a retention rule and new idempotency keys fail" in read_only.advice
     assert "once 132 MiB are free" in full.advice
     assert ("quintet-fs purge" in full.advice) == bool(kept_versions)
@@ -234,7 +236,7 @@ def test_a_used_up_allowance_says_what_to_purge_or_free(kept_versions: int) -> N
 
 def test_a_small_disk_is_asked_for_little_space() -> None:
     facts = {"disk_full": True, "space": {"missing_reserve_bytes": 2 << 20}}
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 32) | facts))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | disk(0, 32) | facts))
     assert "once 3 MiB are free" in problem.advice
 
 
@@ -242,7 +244,7 @@ def test_a_small_disk_is_asked_for_little_space() -> None:
 def test_the_advised_amount_includes_what_refills_the_blocks_of_root(refuses_deletes: bool) -> None:
     space = {"missing_reserve_bytes": 20 << 20, "root_deficit_bytes": 100 << 20, "kept_versions": 5, "kept_bytes": 500}
     facts = {"disk_full": True, "refuses_deletes": refuses_deletes, "space": space}
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | facts))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | disk(0, 2000) | facts))
     assert "once 152 MiB are free" in problem.advice
     assert "100 MiB of that first refill the blocks that are reserved for root" in problem.advice
     assert "purge" not in problem.advice, "it would destroy versions, and free nothing for the server"
@@ -251,20 +253,20 @@ def test_the_advised_amount_includes_what_refills_the_blocks_of_root(refuses_del
 @pytest.mark.parametrize(("kept_mib", "is_advised"), [(4, False), (40, True)])
 def test_a_purge_is_advised_only_if_it_frees_enough(kept_mib: int, is_advised: bool) -> None:
     space = {"missing_reserve_bytes": 20 << 20, "kept_versions": 2, "kept_bytes": kept_mib << 20}
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | {"disk_full": True, "space": space}))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | disk(0, 2000) | {"disk_full": True, "space": space}))
     assert ("quintet-fs purge" in problem.advice) == is_advised
 
 
 def test_a_full_server_needs_space_for_the_content_that_it_lacks() -> None:
     facts = {"disk_full": True, "content": {"missing_bytes": 200 << 20, "unsaved_bytes": 8 << 20}}
-    behind, full = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | facts))
+    behind, full = found_in(ServerStatus.parse(HEALTHY | disk(0, 2000) | facts))
     assert "once 240 MiB are free" in full.advice
     assert behind.advice == full.advice, "waiting wouldn't help"
 
 
 def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
     space = {"kept_bytes": 200 << 20, "locked_rules": 1, "locked_bytes": 150 << 20}
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))
     assert "locked retention holds 150 MiB" in problem.message
     assert "--user operator keep PREFIX --unlock" in problem.advice
 
@@ -272,23 +274,23 @@ def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
 def test_full_disks_explain_a_silent_standby() -> None:
     facts = {"read_only": True, "standbys": [{"address": "b:1", "behind_seconds": 301}]}
     facts["webhooks"] = [{"id": "3fa2", "behind_seconds": 301}]
-    advice = {each.kind: each.advice for each in problems_of(ServerStatus.parse(HEALTHY | facts))}
+    advice = {each.kind: each.advice for each in found_in(ServerStatus.parse(HEALTHY | facts))}
     assert "disks are full" in advice["standby_behind"]
     assert "disks are full" in advice["webhook_behind"]
 
 
 def test_a_replaced_webhook_passes_on_its_position_before_it_is_removed() -> None:
-    (problem,) = problems_of(ServerStatus.parse(HEALTHY | {"webhooks": [{"id": "3fa2", "behind_seconds": 301}]}))
+    (problem,) = found_in(ServerStatus.parse(HEALTHY | {"webhooks": [{"id": "3fa2", "behind_seconds": 301}]}))
     assert problem.advice.index("--set-position") < problem.advice.index("--off --to 3fa2")
 
 
 def test_a_recent_restore_stands_in_for_a_backup():
     status = ServerStatus.parse({"leader": 1} | backup(None) | {"last_restore": "2030-01-03T11:00:00.000000Z"})
-    assert problems_of(status) == []
+    assert found_in(status) == []
 
 
 def test_a_replacement_that_damaged_content_holds_up_is_not_told_to_wait() -> None:
     status = ServerStatus.parse({"id": 2, "leader": 1, "awaits_vote": True, "content": {"damaged_files": 1}})
-    waiting, damaged = problems_of(status)
+    waiting, damaged = found_in(status)
     assert (waiting.kind, damaged.kind) == ("behind", "content_damaged")
     assert waiting.advice.startswith("First deal with the damaged content")

@@ -20,7 +20,7 @@ import pytest
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.host.ports.tls import TlsContexts
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
-from fileserver.model.health.problems import problems_of
+from fileserver.model.health.problems import problems_of, with_problems
 from fileserver.model.health.status import ServerStatus
 from raftnode.network.tls.certificates import RenewedContext, ReplaceableContext, client_context, server_context
 from raftnode.network.tls.files import TlsFiles
@@ -129,7 +129,8 @@ def test_the_status_has_a_refusal_until_the_files_are_right_again(config: Cluste
 
     def problems() -> list[str]:
         renew(encryption)
-        return [*map(str, problems_of(ServerStatus(id=1, leader=1, certificates=encryption.status())))]
+        status = with_problems(ServerStatus(id=1, leader=1, certificates=encryption.status()))
+        return [*map(str, problems_of(status))]
 
     assert problems() == []
     shutil.copy(key.with_stem("server-2"), key)

@@ -19,6 +19,8 @@ from fileserver.host.http.parser import HEAD_BYTES_MAX
 from fileserver.host.http.probes import respond
 from fileserver.host.http.responses import Response
 from fileserver.host.ports.tls_acceptor import TlsPort
+from fileserver.model.health.problems import with_problems
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.http import fallback
 from fileserver.server.http.fallback import serve_connection, serve_http
 
@@ -64,10 +66,8 @@ def test_anything_but_probes_has_to_wait_for_the_gateway(method: bytes, target: 
 
 
 def test_only_health_lists_the_problems_and_a_warning_keeps_the_server_ready() -> None:
-    health, ready = (
-        respond(b"GET", path, lambda: STATUS | {"clock_skew_seconds": 60}, no_metrics)
-        for path in (b"/health", b"/readyz")
-    )
+    status = with_problems(ServerStatus(**STATUS, clock_skew_seconds=60)).json
+    health, ready = (respond(b"GET", path, lambda: status, no_metrics) for path in (b"/health", b"/readyz"))
     assert (health.status, ready.status, ready.body) == (200, 200, b"ok\n")
     assert health.body.startswith(b"ok\nwarning: the clock of server ")
 
