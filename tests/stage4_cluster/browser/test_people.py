@@ -165,7 +165,9 @@ def test_only_revoking_all_secrets_revokes_the_token(server, operator, page):
         ("Revoke all secrets", "No token", False),
     ):
         manage(page, "anna", action)
-        button(page, action).click()
+        with page.expect_request("**/users/anna/revoke*") as sent:
+            button(page, action).click()
+        assert "?" in sent.value.url, "a server of 0.13.0 would report success, but leave the token valid"
         expect(row(page, "anna")).to_contain_text(result)
         assert accepts(server, "anna", token) == has_token
 

@@ -90,7 +90,8 @@ export class Users {
 
   /** Revoke all of a user's secrets. Revoking the caller's own needs `allowLoss`. */
   async revokeAll(name, { allowLoss }) {
-    await this.#send("POST", name, allowLoss ? "/revoke?allow_loss=true" : "/revoke");
+    // A server of 0.13.0 refuses any parameter. Without one, it would report success and leave the token valid.
+    await this.#send("POST", name, `/revoke?allow_loss=${Boolean(allowLoss)}`);
   }
 
   #put(name, settings, condition) {
