@@ -120,7 +120,8 @@ async function chargedBytes({ buckets, kept }, bucket) {
   if (quota?.prefix === bucket) return quota.bytes;
   const [usage, { rules }] = await Promise.all([buckets.usage(bucket), kept.rules(bucket)]);
   const ownRules = rules.filter(({ prefix }) => prefix.startsWith(bucket));
-  return ownRules.reduce((sum, rule) => sum + rule.kept_bytes, usage.bytes + usage.upload_bytes);
+  const uploadBytes = usage.upload_bytes ?? 0; // During an upgrade, a server of 0.13.0 may have answered.
+  return ownRules.reduce((sum, rule) => sum + rule.kept_bytes, usage.bytes + uploadBytes);
 }
 
 export async function changeExpiry(page, bucket, details) {
