@@ -27,7 +27,7 @@ from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
-from fileserver.server.http.gateway_process import GatewayProcess
+from fileserver.server.http import gateway_process
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.scheduler import WorkClock
@@ -98,6 +98,7 @@ def _audit(directory: Path, event: str, details: dict[str, str]) -> None:
 
 
 async def _serve(file: Path) -> None:
+    gateway_process.SILENCE_SECONDS = 60.0  # Otherwise the server answers 503 while a busy machine stalls the gateway.
     config, runtime = load_config(file), TrioRuntime()
     loop, store = EventLoop(runtime.now_us), Store(History(config.history_bytes))
     backend = AloneBackend(loop.now_us, loop.wake, store, config.max_file_bytes, _wall_clock())
@@ -116,7 +117,8 @@ async def _serve(file: Path) -> None:
     memcached = {partial(MemcachedConversation, allow_flush=config.allow_flush): listeners["memcached"]}
     clients = ClientLoop(service, listeners["client"], loop, limits, lambda: None, memcached)
     web = {port: listeners[port] for port in ("http", "s3")}
-    gateway = GatewayProcess(config, 1, web, file.parent, backend.status, str, clients, TlsContexts(config, 1))
+    tls = TlsContexts(config, 1)
+    gateway = gateway_process.GatewayProcess(config, 1, web, file.parent, backend.status, str, clients, tls)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(backend.pruner(service.scheduler, runtime.sleep).run)
         nursery.start_soon(backend.user_dates(service, runtime.sleep).run)
