@@ -188,12 +188,15 @@ def test_a_reader_replaces_their_own_secrets_five_times_a_day(browser, server, o
     operator.users.new_key("reader")
     operator.write("photos/before", "")
     with signed_in(browser, server, "reader", old_token, "files/photos/", viewport=PHONE) as page:
+        statuses = []
+        page.on("response", lambda response: statuses.append(response.status))
         own_button(page).click()
         expect(page.get_by_role("dialog")).to_contain_text("expires 30 Jun 2090")
         button(page, "New S3 key").click()
         button(page, "Replace the key").click()
         with s3_client(server.address(port="s3").port, "reader", shown(page, "Secret key")) as s3:
             s3.head_object(Bucket="photos", Key="before")
+        assert denials_of(server, "reader") == []  # From here on, a request can be overtaken by a new token.
         for _ in range(4):
             button(page, "Done").click()
             own_button(page).click()
@@ -203,7 +206,7 @@ def test_a_reader_replaces_their_own_secrets_five_times_a_day(browser, server, o
         button(page, "Done").click()
         operator.write("photos/after", "")
         expect(page.get_by_role("link", name="after")).to_be_visible()
-        assert denials_of(server, "reader") == []
+        assert 403 not in statuses
 
         own_button(page).click()
         button(page, "New token").click()

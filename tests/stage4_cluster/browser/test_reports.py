@@ -8,7 +8,15 @@ from playwright.sync_api import expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import PATIENCE_SECONDS, PHONE, button, choose, held_request, lose_next_response
+from tests.support.browser import (
+    PATIENCE_SECONDS,
+    PHONE,
+    button,
+    choose,
+    expect_notice,
+    held_request,
+    lose_next_response,
+)
 from tests.support.s3_clients import s3_client
 
 
@@ -180,9 +188,9 @@ def test_a_slow_save_says_so_and_is_recognized_if_it_arrives_late(page, anna):
     page.route(
         "**/files/**", lambda route: route.fulfill(**timeout) if route.request.method == "PUT" else route.fallback()
     )
-    page.keyboard.press("Control+s")
-    expect(page.get_by_text("Saving…")).to_be_visible()
-    expect(notices(page)).to_have_text("Waiting for the servers…")
+    with expect_notice(page, "^Waiting for the servers…$"):
+        page.keyboard.press("Control+s")
+        expect(page.get_by_text("Saving…")).to_be_visible()
     expect(page.get_by_role("alert")).to_contain_text("Not saved yet, or not confirmed")
     anna.write("slow/a", "new")
     expect(notices(page)).to_have_text("Saved slow/a")
