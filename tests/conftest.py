@@ -198,6 +198,12 @@ def running_clock() -> Iterator[None]:
 
 
 @pytest.fixture
+def patient_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep clients in this process from repeating a request that a busy machine delays."""
+    monkeypatch.setattr("fileserver.client.core.retries.PATIENCE_SECONDS", 60.0)
+
+
+@pytest.fixture
 def skipped_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let ``time.monotonic`` advance only by ``time.sleep``, which returns at once.
 

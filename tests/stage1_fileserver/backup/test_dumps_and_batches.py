@@ -32,6 +32,8 @@ from fileserver.model.files import MICROSECONDS, File
 from tests.support.backups.progress import Count
 from tests.support.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.usefixtures("running_clock")
+
 CHANGES = [Write(name, b"x") for name in (b"a", b"b")]
 SENT = b"write a 1\r\nx\r\nwrite b 1\r\nx\r\n"
 

@@ -11,6 +11,8 @@ from tests.support.backups.progress import Count
 from tests.support.backups.round_trips import backup
 from tests.support.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.usefixtures("running_clock")
+
 UPGRADED = [b'STATUS 36\r\n{"leader": 1, "cluster_version": 99}\r\n'] * 9
 
 

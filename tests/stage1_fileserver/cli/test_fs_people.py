@@ -17,7 +17,8 @@ from tests.support.programs import invoke, one_line, typed
 from tests.support.s3.versioning import wait_until
 from tests.support.without_raft import server_without_raft
 
-pytestmark = pytest.mark.full
+# A repeated request would count towards a user's limit, or sign in with the token that it has replaced.
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("patient_clients")]
 CHOSEN = "4f1c9b27d8e05a63b7c2f90e1d5a8346"
 
 

@@ -148,6 +148,7 @@ def test_an_admin_and_an_ordinary_user_follow_the_guides_to_users_quotas_and_enc
         assert client.read("conf/greeting").content == b"hello"
 
 
+@pytest.mark.usefixtures("patient_clients")
 def test_an_admin_follows_the_guide_to_people(reader):
     def follow(heading):
         return reader.follow(examples("people.md", heading)[0])

@@ -40,7 +40,7 @@ from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client, temporary_s3_client
 from tests.support.without_raft import Server, server_without_raft
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("patient_clients")]  # Each attempt gets a line.
 
 WORDS = ("plain", "two words", "Größe", "契約", "50%", "a+b&c", "no\u00a0break", "why?#")
 MANUAL = Path(__file__).parents[4] / "docs/reference/monitoring.md"
